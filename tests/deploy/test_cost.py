@@ -72,22 +72,54 @@ def dollars(page):
     return re.findall(r"\$(\d+(?:\.\d+)?)", text(page))
 
 
+def formula():
+    base = cost.Stack(1, 128).total()
+    per_128_mb = cost.Stack(1, 256).total() - base
+    per_shard = cost.Stack(2, 128).total() - base
+    return f"\n{base - per_128_mb - per_shard:.2f} + {per_128_mb:.2f} × memory / 128 MB + {per_shard:.2f} × shards\n"
+
+
+def figures():
+    """Each page with a text that it must have."""
+    guide, model = "docs/guides/cost.md", "docs/internals/cost-model.md"
+    example = cost.Stack(24, 512)
+    printed = example.bill() | {"Dollars a month": example.total()}
+    scaled_out = (cost.Stack(10, runs_working=runs).total() for runs in (5, 1))
+    return [
+        (guide, by_schedule(CHOICES)),
+        (guide, by_schedule(SCHEDULES)),
+        (guide, formula()),
+        *((guide, f"{item:16}{printed[item]:9.2f}\n") for item in ("Lambda time", "Table writes", "Dollars a month")),
+        (guide, "${:.2f} in place of ${:.2f}".format(*scaled_out)),
+        (guide, of_a_table()),
+        (guide, against_a_mapping()),
+        (model, by_item()),
+    ]
+
+
+def headlines():
+    """The pages that only quote costs, with all of their amounts."""
+    least, lean, full = (cost.Stack(**given).total() for given in CHOICES.values())
+    return {
+        "README.md": [f"{lean:.0f}", f"{least:.2f}", f"{full - lean:.0f}"],
+        "docs/comparison.md": [f"{least:.0f}", f"{full:.0f}"],
+    }
+
+
 class Cost(unittest.TestCase):
     def assert_says(self, page, expected):
-        self.assertTrue(expected in text(page), f"{page} should say:\n{expected}")
+        advice = "If the fact still stands there, update the quote in this test. Otherwise correct that file or tools/cost.py."
+        self.assertTrue(expected in text(page), f"{page} should say:\n{expected}\n{advice}")
 
     def test_the_pages_show_what_is_computed(self):
-        self.assert_says("docs/guides/cost.md", by_schedule(CHOICES))
-        self.assert_says("docs/guides/cost.md", by_schedule(SCHEDULES))
-        self.assert_says("docs/internals/cost-model.md", by_item())
-        self.assert_says("docs/guides/cost.md", of_a_table())
-        self.assert_says("docs/guides/cost.md", against_a_mapping())
-        self.assert_says("docs/guides/cost.md", f"{cost.Stack(24, 512).total():.2f}")
-        scaled_out = tuple(f"{cost.Stack(10, runs_working=runs).total():.2f}" for runs in (5, 1))
-        self.assertIn(scaled_out, list(itertools.pairwise(dollars("docs/guides/cost.md"))))
-        least, lean, full = (cost.Stack(**given).total() for given in CHOICES.values())
-        self.assertEqual(dollars("README.md"), [f"{lean:.0f}", f"{least:.2f}", f"{full - lean:.0f}"])
-        self.assertEqual(dollars("docs/comparison.md"), [f"{least:.0f}", f"{full:.0f}"])
+        stale = [f"{page} should say:\n{expected.strip()}" for page, expected in figures() if expected not in text(page)]
+        stale += [
+            f"{page} should have these amounts, in this order: ${', $'.join(expected)}\nIt has: ${', $'.join(dollars(page))}"
+            for page, expected in headlines().items()
+            if dollars(page) != expected
+        ]
+        if stale:
+            self.fail("\n\n".join(["these figures differ from those of tools/cost.py", *stale]))
 
     def test_a_silent_tick_takes_longer_with_fan_out(self):
         polling, fan_out = (cost.Stack(memory=1024, idle=100, fan_out=it).usage() for it in (False, True))
@@ -116,14 +148,16 @@ class Cost(unittest.TestCase):
 
         usage = cost.Stack().usage()
         # An alarm on an expression is billed for each metric in it.
-        self.assertEqual(usage["Alarms"], str(made("AWS::CloudWatch::Alarm")).count("'MetricName'"))
+        self.assertEqual(usage["Alarms"], str(made("AWS::CloudWatch::Alarm")).count("'MetricName'"), "update ALARM_METRICS in tools/cost.py")
         self.assertEqual(usage["Dashboard"], len(made("AWS::CloudWatch::Dashboard")))
         # A filter's metric is billed in the hours in which it matches; those for failures do not in a healthy stack.
         # Nor is `Paused` emitted there.
         copied = re.findall(r">= 0|SuccessfulRuns > 0", str(made("AWS::Logs::MetricFilter")))
         emitted = re.findall(r"(?<!`Paused` )\| (counter|gauge) \|", text("docs/reference/metrics.md"))
-        self.assertEqual(usage["Metrics"], len(emitted) + len(copied))
-        self.assertEqual(cost.Stack(lean=True).usage()["Metrics"], len(copied))
+        billed = len(emitted) + len(copied)
+        counts = f"docs/reference/metrics.md has {len(emitted)} billed metrics, and template.yaml's filters add {len(copied)}"
+        self.assertEqual(usage["Metrics"], billed, f"{counts}: set METRICS to {billed} in tools/cost.py")
+        self.assertEqual(cost.Stack(lean=True).usage()["Metrics"], len(copied), "update LEAN_METRICS in tools/cost.py")
 
     def test_the_intervals_are_the_codes(self):
         self.assert_says("src/lease/mod.rs", f"RENEWAL_INTERVAL: Duration = Duration::from_secs({cost.RENEWAL})")

@@ -32,7 +32,8 @@ class Parameters(unittest.TestCase):
         self.assertEqual(different, {f"LEASEHOLD_{name}" for name in ("STREAMS", "TABLE", "HANDLER", "RELAY_MS", "MAX_RUNS")})
 
     def test_each_parameter_has_an_effect(self):
-        self.assertEqual(ALL_CHANGED.keys(), PARAMETERS.keys())
+        advice = "ALL_CHANGED (first set) must have each parameter of template.yaml (second set): edit CHANGES in tests/deploy/stack.py"
+        self.assertEqual(set(ALL_CHANGED), set(PARAMETERS), advice)
         before = Stack()
         for change in CHANGES:
             after = Stack(**before.parameters | change)

@@ -335,7 +335,14 @@ fn exactly_the_settings_that_are_read_are_documented() {
     let known = error.problems().find_map(|text| text.strip_prefix("the settings are ")).unwrap();
     let known: BTreeSet<_> = known.split(", ").map(str::to_owned).collect();
     let documented = settings().map(|setting| format!("LEASEHOLD_{}", setting.name));
-    assert_eq!(documented.collect::<BTreeSet<_>>(), known);
+    let documented: BTreeSet<_> = documented.collect();
+    assert!(
+        documented == known,
+        "edit SETTINGS in {}, or a feature's DOCS, and run `make reference`: add {:?}, and remove {:?}",
+        file!(),
+        known.difference(&documented).collect::<Vec<_>>(),
+        documented.difference(&known).collect::<Vec<_>>(),
+    );
 }
 
 #[test]

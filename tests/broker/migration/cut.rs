@@ -43,7 +43,7 @@ fn add_the_cut(reader: &mut Consumer, cut: &Cut) {
 
 /// Migrates with a cut. Returns the reader, whose filter still has the cut's time.
 async fn move_in(site: &Site, cut: &Cut) -> Consumer {
-    assert_says("up to 12:01,** one minute after T");
+    assert_says("guides/migration", "up to 12:01,** one minute after T");
     let mapping = site.consumer_from("trim_horizon");
     site.read_until(&mapping, cut.at - minutes(1)).await;
     site.deploy_guard(Some(&cut.guard));
@@ -54,7 +54,10 @@ async fn move_in(site: &Site, cut: &Cut) -> Consumer {
         site.deploy_guard(None);
     }
 
-    assert_says("**12:10. Deploy the start time and enable the schedule, in one deployment.**");
+    assert_says(
+        "guides/migration",
+        "**12:10. Deploy the start time and enable the schedule, in one deployment.**",
+    );
     site.wait_until(at("12:10:00")).await;
     let reader = site.consumer(cut.parameters.clone());
     site.read_briefly(&reader).await;
@@ -64,20 +67,24 @@ async fn move_in(site: &Site, cut: &Cut) -> Consumer {
 
 /// Leaves with a cut. Returns the new mapping.
 async fn move_out(site: &Site, mut reader: Consumer, cut: &Cut) -> Consumer {
-    assert_says("**at least five minutes before T,**");
+    assert_says("guides/leaving", "**at least five minutes before T,**");
     site.read_until(&reader, cut.at - minutes(5)).await;
     add_the_cut(&mut reader, cut);
     site.read_until(&reader, cut.at + minutes(2)).await;
 
-    assert_says("the time 12:15, five minutes before T.");
+    assert_says("guides/leaving", "the time 12:15, five minutes before T.");
     let mapping = match site.source {
         Source::Kinesis => site.consumer_from(cut.at - minutes(5)),
         Source::Table => site.consumer_from("trim_horizon"),
     };
     assert_says(
+        "guides/leaving",
         "**Give the mapping the reader's filter,** without any condition on the arrival time.",
     );
-    assert_says("put `ReportBatchItemFailures` into the mapping's `FunctionResponseTypes`");
+    assert_says(
+        "guides/leaving",
+        "put `ReportBatchItemFailures` into the mapping's `FunctionResponseTypes`",
+    );
     let mapping = with_readers_filter(mapping, &reader.parameters);
     site.deploy_guard(Some(&cut.guard));
     site.read_briefly(&mapping).await;
@@ -145,7 +152,10 @@ async fn cuts_with_ten_lanes_leave_every_total_right() {
 #[seeded::test]
 #[ignore = "needs Python: make test-all"]
 async fn removing_the_guard_before_the_mapping_stops_counts_twice() {
-    assert_says("in a later deployment than the one that disabled the mapping.");
+    assert_says(
+        "guides/migration",
+        "in a later deployment than the one that disabled the mapping.",
+    );
     let cut = Cut::inwards(Source::Kinesis);
     let site = Site::new(Source::Kinesis, with_splits());
     let mapping = site.consumer_from("trim_horizon");
@@ -170,7 +180,7 @@ async fn leaving_without_the_filter_counts_twice() {
 #[seeded::test]
 #[ignore = "needs Python: make test-all"]
 async fn starting_at_the_cut_is_no_substitute_for_the_filter() {
-    assert_says("Starting at T is no substitute");
+    assert_says("reference/rare-cases", "Starting at T is no substitute");
     for source in SOURCES {
         let mut cut = with_transactions(Cut::inwards(source));
         cut.parameters.remove("Filter").unwrap();
@@ -204,7 +214,7 @@ fn with_patterns(source: Source, pointer: &str) -> Cut {
 #[seeded::test]
 #[ignore = "needs Python: make test-all"]
 async fn cuts_condition_must_cover_every_pattern() {
-    assert_says("at the top level of your filter, beside `data` or `$or`.");
+    assert_says("guides/migration", "at the top level of your filter, beside `data` or `$or`.");
     for source in SOURCES {
         let site = there(source, with_splits(), &with_patterns(source, "")).await;
         assert_eq!(site.wrong_totals(), 0, "{source:?}");
@@ -217,7 +227,7 @@ async fn cuts_condition_must_cover_every_pattern() {
 #[seeded::test]
 #[ignore = "needs Python: make test-all"]
 async fn cut_can_swap_two_records_of_a_key() {
-    assert_says("**A cut at 12:00 swaps the two records.**");
+    assert_says("reference/rare-cases", "**A cut at 12:00 swaps the two records.**");
     let cut = Cut::inwards(Source::Kinesis);
     let site = there(Source::Kinesis, Plan { swap_at: Some(cut.at), ..with_splits() }, &cut).await;
     assert_eq!((site.wrong_totals(), site.wrong_keys()), (0, vec![SWAPPED_KEY.to_owned()]));
@@ -226,13 +236,16 @@ async fn cut_can_swap_two_records_of_a_key() {
 #[seeded::test]
 #[ignore = "needs Python: make test-all"]
 async fn rollback_of_an_unused_reader_keeps_the_cuts_time() {
-    assert_says("If the reader has counted nothing, keep T, and create a new mapping:");
+    assert_says(
+        "guides/leaving",
+        "If the reader has counted nothing, keep T, and create a new mapping:",
+    );
     let inwards = Cut::inwards(Source::Kinesis);
     let site = Site::new(Source::Kinesis, with_splits());
     site.deploy_guard(Some(&inwards.guard));
     site.read_until(&site.consumer_from("trim_horizon"), inwards.at + minutes(2)).await;
 
-    assert_says("Deploy the guard with `>= T` in place of `< T`");
+    assert_says("guides/leaving", "Deploy the guard with `>= T` in place of `< T`");
     site.deploy_guard(Some(&inwards.guard.replace("< T", ">= T")));
     site.finish(&site.consumer_from(inwards.at - minutes(5))).await;
     assert_eq!(site.wrong_totals(), 0);

@@ -1,6 +1,7 @@
 //! Reads the times, the parameters and the guard from the manual, so that the tests follow the pages themselves.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use leasehold::time::Timestamp;
 
@@ -43,10 +44,15 @@ pub fn filters() -> impl Iterator<Item = &'static str> {
     lines.filter(|line| line.contains("Filter: '")).map(|line| between(line, "'", "'"))
 }
 
-/// Asserts that a page has these words, wherever its lines break.
-pub fn assert_says(words: &str) {
-    let page = Vec::from_iter(PAGES.into_iter().flat_map(str::split_whitespace)).join(" ");
-    assert!(page.contains(words), "the page no longer says {words:?}");
+/// Asserts that a page in `docs` has these words, wherever its lines break.
+#[track_caller]
+pub fn assert_says(page: &str, words: &str) {
+    let name = format!("docs/{page}.md");
+    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(&name)).unwrap();
+    assert!(
+        Vec::from_iter(text.split_whitespace()).join(" ").contains(words),
+        "{name} no longer says {words:?}. If the fact still stands there, update the quote in this test."
+    );
 }
 
 /// The `StartAt` of the steps without a cut, for a mapping that is disabled at 12:00.

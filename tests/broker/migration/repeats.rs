@@ -15,13 +15,13 @@ async fn retire(site: &Site, consumer: &Consumer, end: &str) {
 
 /// Step 2 of "Leaving leasehold", for a reader that is paused at 12:12 with a lag of a minute.
 fn leaving_time() -> Timestamp {
-    assert_says("less the largest lag in `status` and five minutes");
+    assert_says("guides/leaving", "less the largest lag in `status` and five minutes");
     at("12:12:00") - minutes(1) - minutes(5)
 }
 
 #[seeded::test]
 async fn repeats_leave_a_copy_right_and_every_total_wrong() {
-    assert_says("would make a handler that adds count some minutes twice.");
+    assert_says("guides/migration", "would make a handler that adds count some minutes twice.");
     for source in SOURCES {
         let site = Site::new(source, with_splits());
         retire(&site, &site.consumer_from("trim_horizon"), "12:00:00").await;
@@ -57,7 +57,10 @@ async fn wrong_keys_after_moving_in(source: Source, plan: Plan, start_at: &str) 
 
 #[seeded::test]
 async fn moving_in_keeps_a_copy_unless_it_starts_at_latest() {
-    assert_says("Without `StartAt`, the reader would start at `latest`, and skip");
+    assert_says(
+        "guides/migration",
+        "Without `StartAt`, the reader would start at `latest`, and skip",
+    );
     for source in SOURCES {
         let early = early_start().to_string();
         assert!(wrong_keys_after_moving_in(source, with_splits(), &early).await.is_empty());
@@ -67,7 +70,7 @@ async fn moving_in_keeps_a_copy_unless_it_starts_at_latest() {
 
 #[seeded::test]
 async fn key_that_steps_back_over_the_start_needs_trim_horizon() {
-    assert_says("Starting at `trim_horizon` avoids that");
+    assert_says("reference/rare-cases", "Starting at `trim_horizon` avoids that");
     let plan = Plan { swap_at: Some(early_start()), ..with_splits() };
     let early = early_start().to_string();
     let source = Source::Kinesis;
@@ -96,7 +99,7 @@ async fn wrong_windows(inwards: Timestamp, outwards: Timestamp) -> Vec<Timestamp
 
 #[seeded::test]
 async fn aligned_starts_leave_every_window_right() {
-    assert_says("Round the start time down to a window's start");
+    assert_says("guides/windows", "Round the start time down to a window's start");
     assert_eq!(early_start_of_windows(), window_start(early_start()));
     let wrong = wrong_windows(early_start_of_windows(), window_start(leaving_time())).await;
     assert!(wrong.is_empty(), "{wrong:?}");
@@ -112,7 +115,7 @@ async fn unaligned_start_spoils_its_window() {
 
 #[seeded::test]
 async fn mapping_on_a_table_must_ignore_its_oldest_window() {
-    assert_says("ignore the windows that begin before your start time.");
+    assert_says("guides/windows", "ignore the windows that begin before your start time.");
     // In a stream that is over a day old, `TRIM_HORIZON` is some time inside a window.
     let horizon = at("11:57:30");
     for ignores in [true, false] {

@@ -14,14 +14,20 @@ pub(super) fn command_in(line: &str) -> Option<String> {
 }
 
 /// The text under a heading, up to the next one.
-pub(super) struct Section(String);
+pub(super) struct Section {
+    /// The page and the heading, for messages.
+    place: String,
+    text: String,
+}
 
 impl Section {
     pub(super) fn of(page: &str, heading: &str) -> Self {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("docs/{page}.md"));
+        let name = format!("docs/{page}.md");
+        let place = format!("{heading:?} in {name}");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
         let page = std::fs::read_to_string(path).unwrap();
-        let (_, rest) = page.split_once(&format!("# {heading}\n")).expect(heading);
-        Self(rest.split("\n#").next().unwrap().to_owned())
+        let (_, rest) = page.split_once(&format!("# {heading}\n")).expect(&place);
+        Self { place, text: rest.split("\n#").next().unwrap().to_owned() }
     }
 
     /// The arguments of each call of the tool in the section's blocks.
@@ -30,36 +36,42 @@ impl Section {
     }
 
     pub(super) fn lines(&self) -> Lines<'_> {
-        self.0.lines()
+        self.text.lines()
     }
 
     /// Puts the test's own value in place of the page's example.
     #[track_caller]
     pub(super) fn replace(&self, example: &str, value: &str) -> Self {
         self.assert_says(example);
-        Self(self.0.replace(example, value))
+        Self { place: self.place.clone(), text: self.text.replace(example, value) }
     }
 
     /// The first code between backticks.
     pub(super) fn code(&self) -> &str {
-        self.0.split('`').nth(1).expect("the text has code")
+        self.text.split('`').nth(1).expect("the text has code")
     }
 
     /// The section's first block of code in this language.
     pub(super) fn block(&self, language: &str) -> &str {
-        let (_, rest) = self.0.split_once(&format!("```{language}\n")).expect(language);
+        let (_, rest) = self.text.split_once(&format!("```{language}\n")).expect(language);
         rest.split_once("\n```").unwrap().0
     }
 
     /// The first line of a step in the section's numbered list.
     pub(super) fn step(&self, number: u32) -> Self {
-        let step = self.0.lines().find(|line| line.starts_with(&format!("{number}. ")));
-        Self(step.unwrap_or_else(|| panic!("no step {number} in:\n{}", self.0)).to_owned())
+        let step = self.text.lines().find(|line| line.starts_with(&format!("{number}. ")));
+        let place = format!("step {number} of {}", self.place);
+        let text = step.unwrap_or_else(|| panic!("there is no {place}")).to_owned();
+        Self { place, text }
     }
 
     #[track_caller]
     pub(super) fn assert_says(&self, text: &str) {
-        let section = Vec::from_iter(self.0.split_whitespace()).join(" ");
-        assert!(section.contains(text), "{text:?} is not in:\n{section}");
+        let section = Vec::from_iter(self.text.split_whitespace()).join(" ");
+        assert!(
+            section.contains(text),
+            "{} no longer says {text:?}. If the fact still stands there, update the quote in this test. It says:\n{section}",
+            self.place
+        );
     }
 }
