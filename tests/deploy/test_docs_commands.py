@@ -11,7 +11,7 @@ from unittest import mock
 
 import printed
 from stack import ROOT
-from test_docs_names import flags_by_command, tool_help
+from test_docs_names import flags_by_command, needs_tool, tool_help
 
 PAGES = printed.pages()
 # These stacks hold a handler function, and have no parameters.
@@ -127,6 +127,7 @@ class Syntax(unittest.TestCase):
         self.assertIn("examples/rust-handler/template/README.md", PAGES)
         self.assert_no_traps(PAGES, commands)
 
+    @needs_tool
     def test_help_has_no_comment_or_other_trap(self):
         helps = {"leasehold": tool_help()} | {name: tool_help(name) for name in flags_by_command()}
         # The usage is a grammar, which nobody pastes.

@@ -58,6 +58,8 @@ HELPERS = "\n".join(
     path.read_text("utf-8") for folder in ("testkit/src", "tests/support") for path in (ROOT / folder).rglob("*.rs")
 )
 EVENTS = set(re.findall(r'\bevent = "(\w+)"', CODE))
+# Only `make docs` leaves $SHARD_PROCESSOR empty. Anywhere else, a missing tool fails these tests.
+needs_tool = unittest.skipUnless(BINARY, "needs the tool: make template")
 
 
 def serialized_variants(enum):
@@ -166,11 +168,13 @@ class Names(unittest.TestCase):
         words |= {"OTEL_TRACES_EXPORTER", "OTEL_METRICS_EXPORTER"} if "OTEL_{signal}_EXPORTER" in CODE else set()
         self.assertEqual([it for it in mentions(r"\bOTEL_[A-Z_]+[A-Z]") if it[1] not in words], [])
 
+    @needs_tool
     def test_each_command_has_the_flags_that_are_shown_with_it(self):
         lines = [(str(page), line) for page, text in PAGES.items() for line in command_lines(text)]
         self.assertGreater(len(lines), 50)
         self.assertEqual([(page, line, unknown_in(line)) for page, line in lines if unknown_in(line)], [])
 
+    @needs_tool
     def test_flags_on_their_own_exist(self):
         cost = subprocess.run(
             [sys.executable, ROOT / "tools/cost.py", "--help"], capture_output=True, text=True, check=True
@@ -183,6 +187,7 @@ class Names(unittest.TestCase):
             [(page, flag) for page, span in spans for flag in re.findall(FLAG, span) if flag not in known], []
         )
 
+    @needs_tool
     def test_a_wrong_name_is_found(self):
         text = "Read the warning `ended`, then `leasehold --table t pause --apply`, `skip --wait` or `leasehold halt`."
         self.assertEqual(set(named_events(text)) - EVENTS, {"ended"})
