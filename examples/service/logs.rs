@@ -35,7 +35,7 @@ fn withhold_panic_messages() {
 }
 
 /// The transport's DEBUG and TRACE events can contain credentials and records. At any level, the readers of a malformed
-/// profile file can quote its keys. If that stops the service, its own error has the cause.
+/// profile file can quote its keys. The service's own error explains a missing region or missing credentials.
 fn is_safe_to_log(event: &Metadata<'_>) -> bool {
     let is_detail = matches!(*event.level(), Level::DEBUG | Level::TRACE);
     let is_from = |prefixes: &[&str]| prefixes.iter().any(|it| event.target().starts_with(it));

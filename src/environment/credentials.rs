@@ -88,9 +88,8 @@ where
     let provider = Provider::new(Arc::new(SystemClock), limit, move || {
         Box::pin(build_chain(config.clone(), http.clone(), name.clone()).map(wrap.clone()))
     });
-    match provider.preload().await {
-        Ok(keys) => check_keys(&keys, profile.as_deref()).await?,
-        Err(error) => return Err(explain(error, profile.as_deref()).await),
+    if let Err(error) = provider.preload().await {
+        return Err(explain(error, profile.as_deref()).await);
     }
     let provider = SharedCredentialsProvider::new(provider);
     Ok(aws.into_builder().credentials_provider(provider).build())
@@ -143,23 +142,15 @@ fn aws_error(message: String) -> Error {
     Error::Aws { message, source: None }
 }
 
-/// Refuses keys to which the SDK has appended an indented line. AWS would only report an invalid signature.
-async fn check_keys(keys: &Credentials, named: Option<&str>) -> Result<(), Error> {
-    let parts =
-        [keys.access_key_id(), keys.secret_access_key(), keys.session_token().unwrap_or("")];
-    if !parts.iter().any(|part| part.contains('\n')) {
-        return Ok(());
-    }
-    let flaw = profiles::credentials_flaw(profiles::load(named).await.as_ref());
-    flaw.map_or(Ok(()), |flaw| Err(aws_error(flaw)))
-}
-
-/// Explains the `error` of the first load.
+/// Explains the `error` of the first load. The result has no source if it names a flaw of the profile files.
 async fn explain(error: CredentialsError, named: Option<&str>) -> Error {
     let loaded = profiles::load(named).await;
     let cause = causes(&error);
-    if let Some(flaw) = profiles::credentials_flaw(loaded.as_ref()) {
-        // Unlike `cause`, the error itself may quote a key.
+    // The SDK's error may quote the indented lines.
+    if let Some(flaw) = loaded.as_ref().ok().and_then(profiles::indented_credentials) {
+        return aws_error(format!("there are no AWS credentials, and {flaw}"));
+    }
+    if let Some(flaw) = profiles::unusable_file(loaded.as_ref().err()) {
         return aws_error(format!("there are no AWS credentials, and {flaw} ({cause})"));
     }
     let message = match named {
@@ -294,10 +285,10 @@ impl Provider {
     }
 
     /// Loads credentials now, and keeps them for the first request.
-    async fn preload(&self) -> Provided {
-        let credentials = self.credentials().await?;
+    async fn preload(&self) -> Result<(), CredentialsError> {
+        self.credentials().await?;
         self.shared.state.lock().await.is_fresh = true;
-        Ok(credentials)
+        Ok(())
     }
 
     async fn credentials(&self) -> Provided {
@@ -353,7 +344,7 @@ async fn load_from(
     };
     let provided = timeout(limit, chain.provide_credentials()).await;
     let timed_out = |_| Err(CredentialsError::provider_timed_out(limit));
-    (chain, provided.unwrap_or_else(timed_out))
+    (chain, provided.unwrap_or_else(timed_out).map(profiles::without_indented_lines))
 }
 
 pub(crate) fn expiry(credentials: &Credentials) -> Option<Timestamp> {

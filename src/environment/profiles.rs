@@ -1,15 +1,18 @@
-//! Explains why the SDK cannot use the profile files, most of which the AWS CLI would accept.
+//! Reads the AWS profile files, and explains why the SDK cannot use some that the AWS CLI accepts.
 //!
 //! The SDK ignores a file that is not UTF-8, and all profiles if one line does not parse. It appends an indented line to
-//! the previous value, even if that line is a comment. These functions run only after a failure, or for a value that
-//! cannot work, so a flaw that does no harm stops nothing. They quote no value, because the files hold keys.
+//! the previous value, even if that line is a comment. Callers look for such a flaw only after a failure, or for a value
+//! that cannot work, so a harmless one stops nothing. No explanation quotes a value, because the files hold keys.
 
 use std::error::Error;
+use std::io::ErrorKind;
 use std::iter::successors;
-use std::path::PathBuf;
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
 
 use aws_config::Region;
 use aws_config::profile::{self, Profile, ProfileFileLoadError, ProfileSet};
+use aws_credential_types::Credentials;
 
 /// The default path of each file, after the variable that replaces it.
 const FILES: [(&str, &str); 2] =
@@ -54,7 +57,7 @@ pub(crate) async fn region_error(region: Option<&Region>, named: Option<&str>) -
     match region {
         None => {
             let flaw = unusable_file(load(named).await.as_ref().err())?;
-            Some(format!("there is no AWS region, and {flaw}"))
+            Some(format!("there is no AWS region: AWS_REGION is not set, and {flaw}"))
         }
         Some(region) if region.as_ref().contains('\n') => {
             indented_line(&load(named).await.ok()?, &["region"])
@@ -63,12 +66,27 @@ pub(crate) async fn region_error(region: Option<&Region>, named: Option<&str>) -
     }
 }
 
-/// Describes a flaw of the files that would explain missing or invalid credentials.
-pub(super) fn credentials_flaw(
-    loaded: Result<&ProfileSet, &ProfileFileLoadError>,
-) -> Option<String> {
-    let indented = loaded.ok().and_then(|profiles| indented_line(profiles, &CREDENTIAL_SETTINGS));
-    indented.or_else(|| unusable_file(loaded.err()))
+/// Drops the indented lines that the SDK has appended to a key. AWS would only report an invalid signature.
+pub(super) fn without_indented_lines(keys: Credentials) -> Credentials {
+    let id = keys.access_key_id();
+    let secret = keys.secret_access_key();
+    let token = keys.session_token();
+    if ![id, secret, token.unwrap_or_default()].iter().any(|part| part.contains('\n')) {
+        return keys;
+    }
+    let first_line = |part: &str| part.lines().next().unwrap_or_default().to_owned();
+    Credentials::new(
+        first_line(id),
+        first_line(secret),
+        token.map(first_line),
+        keys.expiry(),
+        "ProfileFile",
+    )
+}
+
+/// Describes an indented line that would explain a failure to load credentials.
+pub(super) fn indented_credentials(profiles: &ProfileSet) -> Option<String> {
+    indented_line(profiles, &CREDENTIAL_SETTINGS)
 }
 
 /// Describes the first of `settings` that has a second line, in the selected profile or its sources.
@@ -84,15 +102,11 @@ pub(super) fn indented_line(profiles: &ProfileSet, settings: &[&str]) -> Option<
     })
 }
 
-/// Describes a file with the wrong encoding, or else the `error` of parsing the files.
-fn unusable_file(error: Option<&ProfileFileLoadError>) -> Option<String> {
+/// Describes a file that cannot be read or decoded, or else the `error` of parsing the files.
+pub(super) fn unusable_file(error: Option<&ProfileFileLoadError>) -> Option<String> {
     // This comes first, because the parser reports a byte order mark as a missing profile.
-    if let Some(path) = paths().find(|path| std::fs::read(path).is_ok_and(|it| !is_plain_utf8(&it)))
-    {
-        return Some(format!(
-            "a profile file has the wrong encoding: save {} as UTF-8, without a byte order mark",
-            path.display()
-        ));
+    if let Some(flaw) = paths().filter(|path| !is_pipe(path)).find_map(|path| unreadable(&path)) {
+        return Some(flaw);
     }
     let place = error?.source()?.to_string().replace("\n ", "");
     Some(format!(
@@ -100,8 +114,25 @@ fn unusable_file(error: Option<&ProfileFileLoadError>) -> Option<String> {
     ))
 }
 
-fn is_plain_utf8(bytes: &[u8]) -> bool {
-    std::str::from_utf8(bytes).is_ok_and(|text| !text.starts_with('\u{feff}'))
+fn unreadable(path: &Path) -> Option<String> {
+    let name = path.display();
+    match std::fs::read(path).map(String::from_utf8) {
+        Ok(Ok(text)) if !text.starts_with('\u{feff}') => None,
+        Ok(_) => Some(format!(
+            "a profile file has the wrong encoding: save {name} as UTF-8, without a byte order mark"
+        )),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => Some(format!("the profile file {name} cannot be read: {error}")),
+    }
+}
+
+/// Whether the files can be read twice. The SDK would find nothing in a pipe that was read before.
+pub(super) fn are_repeatable() -> bool {
+    !paths().any(|path| is_pipe(&path))
+}
+
+fn is_pipe(path: &Path) -> bool {
+    path.metadata().is_ok_and(|found| found.file_type().is_fifo())
 }
 
 /// The files that the SDK reads. It does not export their paths.

@@ -24,7 +24,7 @@ const ATTEMPTS: Setting =
 /// The standard retries with the configured attempts, if the mode is the AWS CLI's `legacy`. The SDK reads any other
 /// mode itself. An error quotes no value, to which the SDK may have appended a line with a key.
 pub(super) async fn in_place_of_legacy() -> Result<Option<RetryConfig>, String> {
-    let profiles = profiles::load(None).await.ok();
+    let profiles = if profiles::are_repeatable() { profiles::load(None).await.ok() } else { None };
     let value = |setting: &Setting| {
         let of_profile = profiles.as_ref().and_then(|it| it.get(setting.key)).map(str::to_owned);
         let values = [std::env::var(setting.variable).ok(), of_profile];

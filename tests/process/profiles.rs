@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use aws_sdk_kinesis::config::ProvideCredentials;
 use leasehold::Environment;
 use leasehold_testkit::World;
 use leasehold_testkit::function::Builder;
@@ -10,9 +11,10 @@ use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::wait::within;
 use tempfile::TempDir;
 
-use crate::processes::{BINARY, LONG_MARGIN, STREAM, TABLE, final_output, world};
+use crate::processes::{BINARY, LONG_MARGIN, STREAM, TABLE, example_binary, final_output, world};
 
 const TOOL: &str = env!("CARGO_BIN_EXE_leasehold");
+const PROGRAM: &str = "PROFILES_TEST_PROGRAM";
 
 /// In lower case, because the SDK quotes a malformed name so.
 const SECRET: &str = "hunter2hunter2";
@@ -92,8 +94,7 @@ impl<'a> Machine<'a> {
     }
 
     async fn service(&self) -> Outcome {
-        let binary = Path::new(BINARY).with_file_name("examples/service");
-        assert!(binary.exists(), "`cargo test --test` builds no examples: run `make examples`");
+        let binary = example_binary("service");
         run_to_end(self.program(&binary).env("HEALTH_ADDRESS", "127.0.0.1:0")).await
     }
 
@@ -155,24 +156,59 @@ async fn a_file_in_another_encoding_is_named_but_not_quoted() {
 async fn no_program_shows_the_secret_of_a_malformed_line() {
     let world = world(1).await;
     let role = "role_arn = arn:aws:iam::123456789012:role/admin";
-    let indented = "  aws_session_token\t=\thunter2hunter2";
-    for (config, credentials) in [
-        (CONFIG.to_owned(), format!("{KEYS}aws_session_token: {SECRET}==\n")),
-        (format!("{CONFIG}[profle other]\naws_secret_access_key = {SECRET}\n"), KEYS.to_owned()),
-        (CONFIG.to_owned(), KEYS.replace("AKIA", &format!("AKIA\n{indented}"))),
-        (format!("{CONFIG}{indented}\n"), KEYS.to_owned()),
-        (format!("{CONFIG}retry_mode = standard\n{indented}\n"), KEYS.to_owned()),
-        (format!("{CONFIG}use_fips_endpoint = false\n{indented}\n"), KEYS.to_owned()),
-        (format!("{CONFIG}{role}\nsource_profile = base\n{indented}\n"), String::new()),
+    let role = format!("{CONFIG}{role}\nsource_profile = base\n");
+    let indented = format!("  # the old secret: {SECRET}\n");
+    let after_id = KEYS.replace("AKIA\n", &format!("AKIA\n{indented}"));
+    // Each case has words of the reader's output, to show that it has reached the line.
+    for (config, credentials, words) in [
+        (CONFIG.to_owned(), format!("{KEYS}aws_session_token: {SECRET}==\n"), "malformed line"),
         (
-            format!("{CONFIG}{role}\nsource_profile = base\n"),
-            KEYS.replace("prod", "base").replace("AKIA", &format!("AKIA\n{indented}")),
+            format!("{CONFIG}[profle other]\naws_secret_access_key = {SECRET}\n"),
+            KEYS.to_owned(),
+            "malformed line",
+        ),
+        (CONFIG.to_owned(), after_id.clone(), "loaded base credentials"),
+        (format!("{CONFIG}{indented}"), KEYS.to_owned(), "follows region"),
+        (
+            format!("{CONFIG}retry_mode = standard\n{indented}"),
+            KEYS.to_owned(),
+            "follows retry_mode",
+        ),
+        (format!("{CONFIG}use_fips_endpoint = false\n{indented}"), KEYS.to_owned(), "FIPS setting"),
+        (format!("{role}{indented}"), String::new(), "follows source_profile"),
+        (role.clone(), after_id.replace("prod", "base"), "follows aws_access_key_id"),
+        (
+            role.replace("admin\n", &format!("admin\n{indented}")),
+            KEYS.replace("prod", "base"),
+            "follows role_arn",
         ),
     ] {
-        for outcome in Machine::new(&world, config, credentials).all().await {
+        let outcomes = Machine::new(&world, config, credentials).all().await;
+        assert!(outcomes[0].output.contains(words), "no {words:?} in: {}", outcomes[0].output);
+        for outcome in outcomes {
             assert_keeps_the_secret(&outcome.output);
         }
     }
+}
+
+#[tokio::test]
+async fn an_unreadable_file_is_named_also_for_a_profile_with_mfa() {
+    let world = world(1).await;
+    let machine = Machine::new(&world, format!("{CONFIG}mfa_serial = 1\n"), KEYS);
+    let machine = machine.with("AWS_SHARED_CREDENTIALS_FILE", "~/.aws");
+    machine.assert_all_fail_with(".aws cannot be read: Is a directory").await;
+}
+
+#[tokio::test]
+async fn the_region_may_come_from_a_pipe() {
+    let world = world(1).await;
+    let machine = Machine::new(&world, CONFIG, KEYS).keeping(KEY_VARIABLES);
+    let script = r#"cat ~/.aws/config | AWS_CONFIG_FILE=/dev/stdin "$0""#;
+    let service = example_binary("service");
+    let program = machine.program("sh".as_ref()).args(["-c", script, service.to_str().unwrap()]);
+    let Outcome { has_worked, output } =
+        run_to_end(program.env("HEALTH_ADDRESS", "127.0.0.1:0")).await;
+    assert!(has_worked, "{output}");
 }
 
 #[tokio::test]
@@ -219,15 +255,10 @@ async fn a_syntax_error_names_the_file_and_the_line() {
 async fn an_indented_comment_is_named_only_if_it_spoils_a_value_in_use() {
     let world = world(1).await;
     let comment = "  # for production\n";
-    let advice = |setting| format!("an indented line follows {setting} in the profile prod");
 
     let machine = Machine::new(&world, format!("{CONFIG}{comment}"), KEYS);
-    machine.assert_all_fail_with(&advice("region")).await;
+    machine.assert_all_fail_with("an indented line follows region in the profile prod").await;
     machine.keeping(REGION_VARIABLES).assert_all_work().await;
-
-    let machine = Machine::new(&world, CONFIG, format!("{KEYS}{comment}"));
-    machine.assert_all_fail_with(&advice("aws_secret_access_key")).await;
-    machine.keeping(KEY_VARIABLES).assert_all_work().await;
 
     let harmless = format!("{CONFIG}output = json\n{comment}s3 =\n  addressing_style = path\n");
     Machine::new(&world, harmless, KEYS).assert_all_work().await;
@@ -253,16 +284,45 @@ async fn invalid_retries_are_an_error_and_no_panic() {
     }
 }
 
-/// The settings belong to a process, so this test restarts its binary as the program.
+/// Returns the retries and the keys of a handler's clients. They belong to a process, so this restarts the current test,
+/// which must begin with [`has_run_as_program`].
+async fn handlers_settings(machine: &Machine<'_>) -> String {
+    let test = std::thread::current().name().unwrap().to_owned();
+    let program = machine.program(&std::env::current_exe().unwrap()).env(PROGRAM, "");
+    run_to_end(program.args([&test, "--exact", "--nocapture"])).await.output
+}
+
+async fn has_run_as_program() -> bool {
+    if std::env::var_os(PROGRAM).is_none() {
+        return false;
+    }
+    let environment = Environment::load().await.unwrap();
+    let aws = environment.aws_for_handlers();
+    let retries = aws.retry_config().unwrap();
+    let keys = aws.credentials_provider().unwrap().provide_credentials().await.unwrap();
+    println!("{:?} with {} attempts", retries.mode(), retries.max_attempts());
+    println!("{:?}", (keys.access_key_id(), keys.secret_access_key(), keys.session_token()));
+    true
+}
+
 #[tokio::test]
-async fn a_handlers_clients_keep_their_attempts() {
-    if std::env::var_os("PROFILES_TEST_PROGRAM").is_some() {
-        let environment = Environment::load().await.unwrap();
-        let retries = environment.aws_for_handlers().retry_config().unwrap();
-        return println!("{:?} with {} attempts", retries.mode(), retries.max_attempts());
+async fn an_indented_comment_is_no_part_of_a_key() {
+    if has_run_as_program().await {
+        return;
     }
     let world = world(1).await;
-    let test = std::thread::current().name().unwrap().to_owned();
+    let credentials = "[prod]\naws_access_key_id = a\n  # one\naws_secret_access_key = b\n  # two\n\
+                       aws_session_token = c\n  ; three\n";
+    let output = handlers_settings(&Machine::new(&world, CONFIG, credentials)).await;
+    assert!(output.contains(r#"("a", "b", Some("c"))"#), "{output}");
+}
+
+#[tokio::test]
+async fn a_handlers_clients_keep_their_attempts() {
+    if has_run_as_program().await {
+        return;
+    }
+    let world = world(1).await;
     for (settings, variable, expected) in [
         ("retry_mode = legacy", ("AWS_MAX_ATTEMPTS", ""), "Standard with 3"),
         ("retry_mode = legacy\nmax_attempts = 7", ("AWS_RETRY_MODE", ""), "Standard with 7"),
@@ -275,9 +335,7 @@ async fn a_handlers_clients_keep_their_attempts() {
         ),
     ] {
         let machine = Machine::new(&world, format!("{CONFIG}{settings}\n"), KEYS);
-        let program = machine.program(&std::env::current_exe().unwrap());
-        let program = program.envs([variable, ("PROFILES_TEST_PROGRAM", "")]);
-        let output = run_to_end(program.args([&test, "--exact", "--nocapture"])).await.output;
+        let output = handlers_settings(&machine.with(variable.0, variable.1)).await;
         assert!(output.contains(expected), "{settings} with {variable:?}: {output}");
     }
 }

@@ -13,7 +13,7 @@ use leasehold_testkit::wait::{until, within};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::processes::{BINARY, Ledger, STREAM, TABLE, binary, holders, put, secs, world};
+use crate::processes::{Ledger, STREAM, TABLE, binary, example_binary, holders, put, secs, world};
 use crate::support::template::default_of;
 
 fn deployed(world: &World, binary: impl AsRef<Path>) -> Builder {
@@ -95,8 +95,7 @@ async fn a_changed_target_takes_over_at_its_first_tick() {
 async fn a_changed_handler_binary_takes_over_at_its_first_tick() {
     let world = world(2).await;
     let deployments = ["rust-handler", "esm-handler"].map(|name| {
-        let binary = Path::new(BINARY).with_file_name("examples").join(name);
-        assert!(binary.exists(), "`cargo test --test` builds no examples: run `make examples`");
+        let binary = example_binary(name);
         // The first program would fail on its record.
         deployed(&world, binary).env("LEASEHOLD_FILTER", r#"{"data": {"order": ["new"]}}"#)
     });

@@ -3,7 +3,7 @@
 #![allow(dead_code, reason = "each program uses its own part")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use leasehold_testkit::World;
@@ -21,6 +21,13 @@ pub const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");
 /// The function binary to run. `SHARD_PROCESSOR` selects another one, such as a release build.
 pub fn binary() -> String {
     std::env::var("SHARD_PROCESSOR").unwrap_or_else(|_| BINARY.to_owned())
+}
+
+/// The binary of a cargo example.
+pub fn example_binary(name: &str) -> PathBuf {
+    let binary = Path::new(BINARY).with_file_name("examples").join(name);
+    assert!(binary.exists(), "`cargo test --test` builds no examples: run `make examples`");
+    binary
 }
 
 pub const STREAM: &str = "orders";

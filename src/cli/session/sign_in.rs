@@ -73,9 +73,9 @@ fn explain(
         );
     }
 
-    let Some(profiles) = profiles else { return text };
+    // An error without a source names a flaw of the files, which an MFA code would not mend.
+    let Some((profiles, cause)) = profiles.zip(error.source().map(causes)) else { return text };
     let name = profiles.selected_profile();
-    let cause = error.source().map(causes).unwrap_or_default();
     if let Some(protected) = profile_with_mfa(profiles) {
         // Exported keys take precedence over AWS_PROFILE, but not over --profile, which may also have given the region.
         let change = match named {

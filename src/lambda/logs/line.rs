@@ -49,15 +49,14 @@ where
         context.format_fields(Writer::new(&mut event_fields), event)?;
         let target = event.metadata().target();
         let mut fields = Map::new();
-        add(&mut fields, &event_fields);
-        profile_files::withhold_contents(target, &mut fields);
+        add(&mut fields, target, &event_fields);
         // A batch span exists only for the OTLP export, and adds nothing to a line.
         let is_logged = |span: &SpanRef<'_, S>| {
             (span.metadata().target(), span.name()) != (spans::TARGET, "batch")
         };
         for span in context.event_scope().into_iter().flatten().filter(is_logged) {
             if let Some(span_fields) = span.extensions().get::<FormattedFields<N>>() {
-                add(&mut fields, span_fields);
+                add(&mut fields, span.metadata().target(), span_fields);
             }
         }
         let level = event.metadata().level().as_str();
@@ -73,9 +72,11 @@ where
     }
 }
 
-/// Adds the members of the JSON `object` that `fields` does not have yet.
-fn add(fields: &mut Map<String, Value>, object: &str) {
-    for (name, value) in serde_json::from_str::<Map<_, _>>(object).into_iter().flatten() {
+/// Adds the members of the JSON `object` that `fields` does not have yet. `target` is that of their event or span.
+fn add(fields: &mut Map<String, Value>, target: &str, object: &str) {
+    let mut members = serde_json::from_str(object).unwrap_or_default();
+    profile_files::withhold_contents(target, &mut members);
+    for (name, value) in members {
         let name = if RESERVED.contains(&name.as_str()) { format!("fields.{name}") } else { name };
         fields.entry(name).or_insert(value);
     }

@@ -23,7 +23,8 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use crate::processes::{
-    BINARY, LONG_MARGIN, STREAM, TABLE, WHOLE_BATCHES, assert_unowned, put, text, world,
+    BINARY, LONG_MARGIN, STREAM, TABLE, WHOLE_BATCHES, assert_unowned, example_binary, put, text,
+    world,
 };
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -31,8 +32,7 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const TEXTS: [&[u8]; 4] = [b"one", b"two", b"\xFF", b"four"];
 
 fn example(world: &World, name: &str) -> Builder {
-    let binary = Path::new(BINARY).with_file_name("examples").join(name);
-    assert!(binary.exists(), "`cargo test --test` builds no examples: run `make examples`");
+    let binary = example_binary(name);
     world.function(binary, STREAM, TABLE).env("LEASEHOLD_START_AT", "trim_horizon")
 }
 

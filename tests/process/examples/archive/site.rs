@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::examples::ROOT;
 use crate::moto_destinations::{self, aws};
 use crate::processes::{
-    BINARY, LONG_MARGIN, STREAM, TABLE, WHOLE_BATCHES, holders, now_ms, secs, world,
+    LONG_MARGIN, STREAM, TABLE, WHOLE_BATCHES, example_binary, holders, now_ms, secs, world,
 };
 
 /// Makes the correction that the page asks for.
@@ -52,8 +52,7 @@ sys.exit(subprocess.call([sys.executable, *sys.argv[2:]], stdin=terminal))
 ";
 
 pub fn example(name: &str) -> String {
-    let binary = Path::new(BINARY).with_file_name("examples").join(name);
-    assert!(binary.exists(), "`cargo test --test` builds no examples: run `make examples`");
+    let binary = example_binary(name);
     binary.display().to_string()
 }
 
