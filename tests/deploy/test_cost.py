@@ -1,6 +1,5 @@
 """docs/guides/cost.md shows what tools/cost.py computes, and that goes by the template and the code as they are."""
 
-import itertools
 import re
 import sys
 import unittest

@@ -1,6 +1,7 @@
 """The printed commands that read a local.env, with that file as people write it.
 
-A shell cannot read every spelling that cargo-lambda accepts. So a command that names its own stream sets dummy keys
+The commands source a file that cargo-lambda reads too, because it may have quotes and `export`. The other files have
+plain values, as for Docker. Neither way reads every spelling. So a command that names its own stream sets dummy keys
 after it has read the file, and reaches no account even if that has failed.
 """
 
@@ -18,7 +19,7 @@ from stack import ROOT
 
 FILES = ("local.env", "tools/local.env", "examples/service/local.env")
 PLAIN = (ROOT / "tools/local.env").read_text("utf-8")
-COMMENTED = f"# LEASEHOLD_BATCH_SIZE=5\n#LEASEHOLD_BATCH_SIZE=6\n\n{PLAIN}".replace("orders\n", "orders # or another\n")
+COMMENTED = f"# LEASEHOLD_BATCH_SIZE=5\n#LEASEHOLD_BATCH_SIZE=6\n\n{PLAIN}"
 SPELLINGS = {
     "export": re.sub(r"^(?=.)", "export ", PLAIN, flags=re.M).encode(),
     "export, and a space after =": re.sub(r"^(\w+=)", r"export \1 ", PLAIN, flags=re.M).encode(),
