@@ -105,9 +105,8 @@ class Watch(unittest.TestCase):
         log = self.folder / "watch.log"
         return log.read_text("utf-8") if log.exists() else ""
 
-    def invoke(self, command):
-        """Returns the run's summary."""
-        return json.loads(self.shell(command).splitlines()[-1])
+    def summary_of(self, run):
+        return json.loads(self.output_of(run).splitlines()[-1])
 
     def owners(self):
         return {shard["owner"] for shard in self.shards()} - {None}
@@ -123,7 +122,7 @@ class Watch(unittest.TestCase):
         self.shell(OTHER_WORK)
         self.wait_for("the run's end", lambda: run.poll() is not None or self.restarts() > 0)
         self.assertLessEqual(self.restarts(), 0, "`watch` has restarted the reader")
-        self.assertEqual(json.loads(self.output_of(run).splitlines()[-1])["reason"], "deadline")
+        self.assertEqual(self.summary_of(run)["reason"], "deadline")
 
     def assert_each_edit_restarts(self, *files):
         for file in files:
@@ -147,7 +146,7 @@ class Watch(unittest.TestCase):
         counts = []
 
         def have_all_shards_delivered():
-            summary = self.invoke(command)
+            summary = self.summary_of(self.spawn(command))
             self.assertIn(summary["reason"], reasons, summary)
             counts.append(summary["records"])
             return any(counts) and all(shard["checkpoint"] for shard in self.shards())

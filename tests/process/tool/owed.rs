@@ -1,14 +1,12 @@
 //! §owed-is-shown: what the tool says while given-up payments await a redrive, and their redrive to a Rust reader.
 
-use std::path::{Path, PathBuf};
-
 use leasehold_testkit::moto::Moto;
 use leasehold_testkit::proxy::{Error, Rule};
 use serde_json::json;
 
 use super::*;
 use crate::moto_destinations::bucket;
-use crate::processes::{BINARY, LONG_MARGIN, WHOLE_BATCHES, put};
+use crate::processes::{LONG_MARGIN, WHOLE_BATCHES, example_binary, put};
 
 const FILTER: &str = r#"{"data":{"account":["alice"]}}"#;
 
@@ -62,7 +60,7 @@ impl Failed {
         format!(
             "redrive --from {} {options} --runtime -- {}",
             self.file("skipped"),
-            balances().display()
+            example_binary("balances").display()
         )
     }
 
@@ -74,12 +72,6 @@ impl Failed {
         let items = self.world.dynamo.items("balances").await;
         items.iter().map(|item| item["balance"].as_n().unwrap().parse::<u32>().unwrap()).sum()
     }
-}
-
-fn balances() -> PathBuf {
-    let binary = Path::new(BINARY).with_file_name("examples").join("balances");
-    assert!(binary.exists(), "`cargo test --test` builds no examples: run `make examples`");
-    binary
 }
 
 #[tokio::test]
@@ -102,7 +94,8 @@ async fn owed_records_are_shown_until_a_rust_reader_has_redriven_them() {
     assert_eq!((failed.total().await, failed.owed().await), (10, expected));
 
     put(world, br#"{"account": "alice", "amount": 5}"#).await;
-    tool.ok(&format!("run --no-follow --runtime -- {}", balances().display())).await;
+    tool.ok(&format!("run --no-follow --runtime -- {}", example_binary("balances").display()))
+        .await;
     assert_eq!(failed.total().await, 15);
 
     world.dynamo_proxy.rule(Rule::on("Scan").answer(Error::denied_dynamo("dynamodb:Scan")));

@@ -52,8 +52,7 @@ sys.exit(subprocess.call([sys.executable, *sys.argv[2:]], stdin=terminal))
 ";
 
 pub fn example(name: &str) -> String {
-    let binary = example_binary(name);
-    binary.display().to_string()
+    example_binary(name).display().to_string()
 }
 
 /// make installs it, and puts it on the `PATH`.
