@@ -28,6 +28,8 @@ MOST_CONFLICTS = 127
 CONFLICT = re.compile(r"^<{7} ", re.MULTILINE)
 # The name of a project's function, with its comment. Other resources have a FunctionName too, but no CodeUri.
 FUNCTION_NAME = re.compile(r"^(?: +#.*\n)* +FunctionName: .+\n(?= +CodeUri: )", re.MULTILINE)
+# The manual tells the owners of projects on x86_64 to edit this text. Their other functions may have such a line too.
+ARCHITECTURES = re.compile(r"^ +Architectures: \[\w+\](?=.*\n +Timeout: !Ref Timeout$)", re.MULTILINE)
 
 
 class UpgradeError(Exception):
@@ -94,6 +96,14 @@ def with_function_name_of(old: Template, new: Template) -> Template:
     return replace(new, text=FUNCTION_NAME.sub(lambda _: name[0], new.text))
 
 
+def with_architecture_of(text: str, template: Template) -> Template:
+    """Gives `template` the architecture in `text`, so that the user's choice conflicts with no change to that line."""
+    chosen = ARCHITECTURES.search(text)
+    if not chosen:
+        return template
+    return replace(template, text=ARCHITECTURES.sub(chosen[0], template.text))
+
+
 def merge(text: str, old: Template, new: Template) -> tuple[str, int]:
     """Returns `text` with the changes from `old` to `new`, and the number of conflicts that are marked in it."""
     labels = ["-L", "yours", "-L", f"leasehold {old.release}", "-L", f"leasehold {new.release}"]
@@ -147,7 +157,8 @@ def upgrade(path: Path) -> int:
         print(f"template.yaml has all changes of leasehold {version} already.")
         return 0
 
-    merged, conflicts = merge(text, old, with_function_name_of(old, new))
+    new = with_function_name_of(old, new)
+    merged, conflicts = merge(text, with_architecture_of(text, old), with_architecture_of(text, new))
     rewrite(path, merged)
     print(f"Merged the changes from leasehold {old.release} to {version} into template.yaml.")
     if conflicts:

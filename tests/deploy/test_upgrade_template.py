@@ -124,6 +124,17 @@ class Upgrade(unittest.TestCase):
             with self.subTest(own):
                 self.assert_becomes(generated("v0.1.9").replace(line, own), UPGRADED.replace(line, own), "0.1.9")
 
+    def test_a_function_keeps_the_architecture_that_its_owner_chose(self):
+        before, after = (text.replace("[arm64]", "[x86_64]") for text in (generated("v0.1.17"), CURRENT))
+        self.assertIn("Architectures: [x86_64]\n", before)
+        self.assert_becomes(before, after, "0.1.17")
+
+    def test_another_functions_architecture_is_not_the_readers(self):
+        other = "\nResources:\n  Other:\n    Properties:\n      Architectures: [x86_64]\n"
+        before, after = (text.replace("\nResources:\n", other) for text in (generated("v0.1.17"), CURRENT))
+        self.assertIn(other, before)
+        self.assert_becomes(before, after, "0.1.17")
+
     def test_a_function_keeps_its_underscores(self):
         self.assert_becomes(*(text.replace(NAME, "order_counts") for text in (generated("v0.1.9"), UPGRADED)), "0.1.9")
 
