@@ -13,7 +13,7 @@ STEPS = ("Steer it",)
 REFERENCE = ("The parts", "Limits and figures", "Documentation")
 
 PREREQUISITES = """\
-This bundle has the built reader and the tool `leasehold`. You need the SAM CLI 1.156 or newer, the AWS CLI 2, an AWS
+This bundle has the built reader and the tool `leasehold`. You need the SAM CLI 1.165 or newer, the AWS CLI 2, an AWS
 account on a paid plan and credentials that may create IAM roles, but no compiler. Run the commands in this folder.
 
 The tool is not signed, so macOS refuses to start it if a browser has downloaded the bundle. Check the files with
