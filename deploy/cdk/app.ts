@@ -4,6 +4,7 @@ import { App, CfnOutput, Duration, RemovalPolicy, Stack } from "aws-cdk-lib";
 import * as kinesis from "aws-cdk-lib/aws-kinesis";
 import * as lambda from "aws-cdk-lib/aws-lambda";
 import { SqsDlq } from "aws-cdk-lib/aws-lambda-event-sources";
+import * as sns from "aws-cdk-lib/aws-sns";
 import * as sqs from "aws-cdk-lib/aws-sqs";
 
 import { LeaseholdEventSource } from "./event-source";
@@ -11,6 +12,8 @@ import { LeaseholdEventSource } from "./event-source";
 const stack = new Stack(new App(), "Orders");
 const stream = new kinesis.Stream(stack, "Stream", { shardCount: 1, removalPolicy: RemovalPolicy.DESTROY });
 const failed = new sqs.Queue(stack, "Failed", { retentionPeriod: Duration.days(14) });
+// Subscribe to this topic, or the alarms notify nobody.
+const alarms = new sns.Topic(stack, "Alarms");
 const handler = new lambda.Function(stack, "Handler", {
   runtime: lambda.Runtime.PYTHON_3_13,
   handler: "index.handler",
@@ -23,6 +26,7 @@ const source = new LeaseholdEventSource(stream, {
   onFailure: new SqsDlq(failed),
   retryAttempts: 5,
   bisectBatchOnError: true,
+  alarmTopic: alarms,
   // Only in a checkout: the package holds both files.
   reader: { templateFile: "../../template.yaml", code: stack.node.getContext("code") },
 });

@@ -52,12 +52,18 @@ class Synthesized(unittest.TestCase):
                    if resource["Type"] == "AWS::CloudFormation::Stack")
         self.assertIn(given["StreamName"]["Ref"], self.parent["Resources"])
         known = {"StreamName": "orders", "StreamArn": arn("kinesis", "stream/orders"), "TargetFunctionName": "handle",
-                 "OnFailure": arn("sqs", "failed")}
+                 "OnFailure": arn("sqs", "failed"), "AlarmTopicArn": arn("sns", "alarms")}
         self.assertCountEqual([key for key, value in given.items() if not isinstance(value, str)], known)
         self.assertEqual(Stack(**given | known).environment["LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS"], "5")
 
     def test_the_library(self):
         subprocess.run(["node", "--test", "dist/library.test.js"], cwd=ROOT / "deploy/cdk", check=True, timeout=900)
+
+    def test_the_readmes_first_example_has_the_props_of_the_synthesized_one(self):
+        shown, example = ((ROOT / "deploy/cdk" / name).read_text() for name in ("README.md", "app.ts"))
+        props = shown.partition("StartingPosition.LATEST,\n")[2].partition("});")[0]
+        self.assertIn("alarmTopic", props)
+        self.assertIn(props, example)
 
     def test_the_readmes_outputs_name_the_reader_and_its_stack(self):
         shown, example = ((ROOT / "deploy/cdk" / name).read_text().splitlines() for name in ("README.md", "app.ts"))
