@@ -9,7 +9,19 @@ use tracing_subscriber::filter::{EnvFilter, filter_fn};
 use tracing_subscriber::prelude::*;
 
 /// How the names of the AWS SDK's crates begin, and of those that carry requests.
-const TRANSPORT: [&str; 5] = ["aws_", "h2", "hyper", "lambda_runtime", "rustls"];
+const TRANSPORT: [&str; 11] = [
+    "aws_config",
+    "aws_credential_types",
+    "aws_runtime",
+    "aws_sdk_",
+    "aws_sigv4",
+    "aws_smithy_",
+    "aws_types",
+    "h2",
+    "hyper",
+    "lambda_runtime",
+    "rustls",
+];
 
 /// The parts of the AWS SDK that read the profile files.
 const PROFILE_READERS: [&str; 2] = ["aws_config", "aws_runtime::env_config"];
@@ -36,7 +48,7 @@ fn withhold_panic_messages() {
 
 /// The transport's DEBUG and TRACE events can contain credentials and records. At any level, the readers of a malformed
 /// profile file can quote its keys. The service's own error explains a missing region or missing credentials.
-fn is_safe_to_log(event: &Metadata<'_>) -> bool {
+pub fn is_safe_to_log(event: &Metadata<'_>) -> bool {
     let is_detail = matches!(*event.level(), Level::DEBUG | Level::TRACE);
     let is_from = |prefixes: &[&str]| prefixes.iter().any(|it| event.target().starts_with(it));
     !(is_from(&PROFILE_READERS) || (is_detail && is_from(&TRANSPORT)))

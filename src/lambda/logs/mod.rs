@@ -299,6 +299,19 @@ mod tests {
     }
 
     #[test]
+    fn handler_crate_that_is_named_like_the_sdk_keeps_its_lines() {
+        let text = "{\n  \"file\": \"in\\new.csv\"\n}";
+        let lines = logged("debug", || {
+            tracing::info!(target: "aws_orders", "{text}");
+            tracing::debug!(target: "aws_orders::files", "{text}");
+            tracing::debug!(target: "aws_config_sync", "{text}");
+        });
+        let message =
+            |line: &String| serde_json::from_str::<Value>(line).unwrap()["message"].take();
+        assert_eq!(Vec::from_iter(lines.iter().map(message)), [text; 3]);
+    }
+
+    #[test]
     fn errors_are_logged_at_every_lambda_level() {
         for (level, lines) in [
             ("TRACE", 3),

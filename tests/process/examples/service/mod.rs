@@ -1,5 +1,6 @@
 //! The example `service`. tests/e2e/test_service.py follows its page.
 
+mod log_filter;
 mod panics;
 mod recovery;
 #[cfg(feature = "cli")]
