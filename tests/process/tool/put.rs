@@ -179,6 +179,20 @@ async fn a_wrapper_is_put_as_it_is_with_one_warning() {
     assert_eq!(stored(&tool).await[0].1, event.to_string());
 }
 
+#[tokio::test]
+async fn objects_without_line_breaks_are_one_record_with_a_warning() {
+    let world = world(1).await;
+    let tool = Tool::of(&world);
+    let input = file(r#"{"a":1}{"a":2}"#);
+    let line = format!("put orders {}", input.path().display());
+    let [_, warning] = tool.run(&line, 0).await;
+    assert!(warning.contains("becomes one record: --format json puts each"), "{warning}");
+
+    tool.ok(&format!("{line} --format json --key k")).await;
+    let payloads = Vec::from_iter(stored(&tool).await.into_iter().map(|(_, payload)| payload));
+    assert_eq!(payloads, [r#"{"a":1}{"a":2}"#, r#"{"a":1}"#, r#"{"a":2}"#]);
+}
+
 /// The output of the `jq` command that `put` advises for this input. The tests do not require jq: without it, only the
 /// warning is checked, and the result is `None`.
 async fn extracted(tool: &Tool, wrapped: &str) -> Option<std::process::Output> {

@@ -49,6 +49,16 @@ fn json_values_keep_their_members_and_numbers() {
 }
 
 #[test]
+fn objects_without_line_breaks_are_refused_only_if_they_are_too_large() {
+    let few = r#"{"a":1}{"a":2}"#;
+    assert_eq!(payloads(None, few).unwrap(), [few]);
+
+    let many = few.repeat(100);
+    assert!(payloads(None, &many).unwrap_err().contains("several objects, use --format json"));
+    assert_eq!(payloads(Some(Format::Json), &many).unwrap().len(), 200);
+}
+
+#[test]
 fn whole_file_is_one_unchanged_record() {
     assert_eq!(payloads(Some(Format::Whole), "\u{feff}a\r\nb\n").unwrap(), ["\u{feff}a\r\nb\n"]);
 }
