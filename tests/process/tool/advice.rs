@@ -1,6 +1,10 @@
 //! Refusals that say what state they leave, or what was mistaken.
 
 use axum::{Json, Router};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use leasehold::Record;
+use leasehold::destination::Fit;
 use serde_json::json;
 
 use super::*;
@@ -64,4 +68,30 @@ async fn redrive_of_a_missing_file_offers_no_topic() {
         assert!(error.contains(part), "{error}");
     }
     assert!(!error.contains("topic") && !error.contains("sns"), "{error}");
+}
+
+#[tokio::test]
+async fn cut_payload_says_how_to_see_the_rest() {
+    let world = world(1).await;
+    let tool = Tool::of(&world);
+    let payload = "x".repeat(1_001);
+    tool.ok(&format!("put orders --data {payload}")).await;
+    let mut batch = super::redrive::failed(&world, 0, &[1]);
+    batch.records = [Record { data: payload.clone().into(), ..batch.records[0].clone() }].into();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, batch.documents(Fit::within(200_000)).next().unwrap().unwrap().json)
+        .unwrap();
+
+    let listing = format!("redrive --from {} --records", file.path().display());
+    for line in ["inspect 0 --records 1", &listing] {
+        let shown = tool.ok(line).await;
+        assert!(shown.contains("x… (1001 bytes; --json prints all, in base64)"), "{shown}");
+        assert!(tool.ok(&format!("{line} --json")).await.contains(&STANDARD.encode(&payload)));
+    }
+}
+
+#[tokio::test]
+async fn help_of_clean_names_all_that_it_deletes() {
+    let help = Tool(Vec::new()).ok("clean --help").await;
+    assert!(["shards", "receipts", "windows"].iter().all(|kind| help.contains(kind)), "{help}");
 }
