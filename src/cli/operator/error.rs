@@ -69,6 +69,8 @@ pub(crate) enum ErrorKind {
     Archived {
         batch: String,
     },
+    /// A standard queue no longer hides a message for this redrive: it is visible again, or was deleted.
+    MessageLost,
     Other,
 }
 

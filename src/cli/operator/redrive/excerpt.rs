@@ -9,6 +9,9 @@ use super::{BatchOutcome, RecordState, Redrive, StoredBatch};
 use crate::cli::operator::{Exit, ToolError};
 use crate::record::kpl;
 
+/// Why `--edit` refuses a part of a queue. Its delivery receives the messages again, and may get another part.
+pub(super) const EDIT_NEEDS_ALL: &str = "--edit must find every copy of an edited record";
+
 #[derive(Debug, Default)]
 pub(crate) struct Excerpt {
     /// In the order of a redrive, and without copies.
@@ -109,6 +112,7 @@ impl Redrive<'_> {
     /// Chooses the whole batches whose records are most likely wrong. A redrive stops at a batch that fails, so the
     /// first one is shown whatever its reason: each round can then get further.
     pub(crate) async fn excerpt(&mut self) -> Result<Excerpt, ToolError> {
+        self.list.require_whole(EDIT_NEEDS_ALL)?;
         let mut excerpt = Excerpt::default();
         let mut batches = self.list.batches.clone();
         while excerpt.records.is_empty()

@@ -24,6 +24,7 @@ impl Redrive<'_> {
         settings: HandlingSettings,
         on_batch: &mut dyn FnMut(&BatchOutcome, usize),
     ) -> Result<(), ToolError> {
+        self.require_safe_part(&settings)?;
         if self.is_concurrent() {
             return self.deliver_side_by_side(&settings, on_batch).await;
         }

@@ -10,6 +10,7 @@ mod import;
 mod invalid;
 mod lanes;
 mod live;
+mod neglected_queue;
 mod new_settings;
 mod outages;
 mod owed;

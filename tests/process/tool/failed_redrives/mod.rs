@@ -10,6 +10,7 @@ mod exits;
 mod files;
 mod limits;
 mod mappings;
+mod neglected;
 mod paused;
 mod retries;
 mod signals;

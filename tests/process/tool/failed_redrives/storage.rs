@@ -1,13 +1,17 @@
 //! A queue and a bucket with the same documents, whose requests can be made to fail.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
+use leasehold::time::{Clock, SystemClock};
 
 use super::*;
+
+const RETENTION: Duration = Duration::from_secs(4 * 86_400);
 
 #[derive(Default)]
 pub(super) struct Storage {
@@ -15,6 +19,14 @@ pub(super) struct Storage {
     pub(super) hidden: BTreeSet<usize>,
     /// How many messages were received, with repeats.
     pub(super) received: usize,
+    /// The messages that reach the queue's retention right after they are received. They still count as hidden.
+    pub(super) expiring: BTreeSet<usize>,
+    /// How long the other messages have left. By default that is half of the retention.
+    pub(super) time_left: Option<Duration>,
+    /// How many messages have expired earlier, and still count as visible.
+    pub(super) expired: usize,
+    /// How many messages the queue hides at most.
+    pub(super) quota: Option<usize>,
     /// The requests whose action begins with this text fail with this error code.
     pub(super) fault: Option<(&'static str, &'static str)>,
     /// How many of the next downloads break off.
@@ -84,29 +96,55 @@ impl Storage {
         match action {
             "GetQueueAttributes" => {
                 reply["Attributes"] = json!({
-                    "ApproximateNumberOfMessages": (self.documents.len() - self.hidden.len()).to_string(),
+                    "ApproximateNumberOfMessages": (self.visible().count() + self.expired).to_string(),
                     "ApproximateNumberOfMessagesNotVisible": self.hidden.len().to_string(),
+                    "MessageRetentionPeriod": RETENTION.as_secs().to_string(),
                 });
             }
             "ReceiveMessage" => {
-                let visible = self.documents.iter().filter(|(id, _)| self.hidden.insert(**id));
-                let message = |(id, body): (&usize, _)| json!({ "MessageId": id.to_string(), "ReceiptHandle": id.to_string(), "Body": body });
-                reply["Messages"] = visible.map(message).collect();
-                self.received += reply["Messages"].as_array().unwrap().len();
+                let room = self.quota.unwrap_or(usize::MAX) - self.hidden.len();
+                let ids = Vec::from_iter(self.visible().take(room));
+                reply["Messages"] = ids.into_iter().map(|id| self.receive(id)).collect();
+            }
+            "SendMessage" => {
+                let used = self.documents.keys().chain(&self.expiring).max();
+                let id = used.unwrap_or(&0) + 1;
+                self.documents.insert(id, request["MessageBody"].as_str().unwrap().to_owned());
             }
             "DeleteMessage" => {
                 self.documents.remove(&id(request));
                 self.hidden.remove(&id(request));
             }
             "ChangeMessageVisibilityBatch" => {
-                for entry in request["Entries"].as_array().unwrap() {
-                    if entry["VisibilityTimeout"] == 0 {
-                        self.hidden.remove(&id(entry));
-                    }
+                let entries = request["Entries"].as_array().unwrap();
+                for entry in entries.iter().filter(|entry| entry["VisibilityTimeout"] == 0) {
+                    self.hidden.remove(&id(entry));
                 }
+                let gone = entries.iter().filter(|entry| !self.documents.contains_key(&id(entry)));
+                let failure = |entry: &Value| json!({ "Id": entry["Id"], "Code": "InvalidParameterValue", "SenderFault": true });
+                reply["Failed"] = gone.map(failure).collect();
             }
             _ => panic!("an unexpected {action}"),
         }
         reply.to_string().into_response()
+    }
+
+    fn visible(&self) -> impl Iterator<Item = usize> {
+        self.documents.keys().copied().filter(|id| !self.hidden.contains(id))
+    }
+
+    fn receive(&mut self, id: usize) -> Value {
+        let body = self.documents[&id].clone();
+        self.hidden.insert(id);
+        self.received += 1;
+        let mut age = RETENTION - self.time_left.unwrap_or(RETENTION / 2);
+        if self.expiring.contains(&id) {
+            self.documents.remove(&id);
+            age = RETENTION;
+        }
+        json!({
+            "MessageId": id.to_string(), "ReceiptHandle": id.to_string(), "Body": body,
+            "Attributes": { "SentTimestamp": (SystemClock.wall() - age).as_millis().to_string() },
+        })
     }
 }

@@ -130,6 +130,7 @@ impl Advisor<'_> {
             ErrorKind::Archived { batch } => return self.for_archived(batch),
             ErrorKind::Credentials => "sign in again or renew the credentials, and ",
             ErrorKind::Unavailable => "once the service answers again, ",
+            ErrorKind::MessageLost => "if any batch is left, ",
             ErrorKind::Interrupted | ErrorKind::Unanswered | ErrorKind::ClosedPipe => "",
             // A refusal has its own remedy, which is seldom the same command.
             ErrorKind::Other => {

@@ -22,7 +22,7 @@ pub(super) enum Event {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Calls {
+pub(crate) struct Calls {
     /// The names of the calls so far.
     pub(super) made: Arc<Mutex<Vec<String>>>,
     /// What happens before the call with this index.

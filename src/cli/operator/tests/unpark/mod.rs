@@ -2,14 +2,14 @@
 //!
 //! Each record is a change such as `tea=7`, whose value is its sequence number. A wrong one is `tea=7?`.
 
-mod calls;
+pub(super) mod calls;
 mod incidents;
 mod lagging;
 mod measured;
 mod model;
 mod outages;
 mod safeguards;
-mod storage;
+pub(super) mod storage;
 mod throttles;
 mod wide;
 

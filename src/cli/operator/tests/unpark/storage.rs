@@ -1,4 +1,4 @@
-//! A FIFO queue and a bucket in memory. Runs write to them directly, and the tool reaches them through the SDK.
+//! A queue and a bucket in memory. Runs write to them directly, and the tool reaches them through the SDK.
 
 use std::collections::BTreeMap;
 
@@ -23,14 +23,24 @@ struct Message {
     is_hidden: bool,
 }
 
+impl Message {
+    fn has_expired(&self, retention: Option<Duration>, at: Timestamp) -> bool {
+        retention.is_some_and(|retention| self.sent_at + retention <= at)
+    }
+}
+
 #[derive(Default)]
-pub(super) struct Contents {
+pub(crate) struct Contents {
     /// By id, in the order of their arrival.
     messages: BTreeMap<u64, Message>,
     last_id: u64,
     /// How many messages were hidden from each time on.
     hidden: BTreeMap<Timestamp, usize>,
-    pub(super) count_lag: Duration,
+    pub(crate) count_lag: Duration,
+    /// Makes the queue a standard one, whose messages expire at this age. Otherwise it is a FIFO queue.
+    pub(crate) retention: Option<Duration>,
+    /// How long a receive takes that brings messages.
+    pub(crate) receive_time: Duration,
     pub(super) delay_seconds: u32,
     /// How far the queue's clock is ahead.
     pub(super) ahead: Duration,
@@ -42,21 +52,21 @@ pub(super) struct Contents {
 
 /// The same contents are both the queue's and the bucket's.
 #[derive(Clone)]
-pub(super) struct Storage {
+pub(crate) struct Storage {
     contents: Arc<Mutex<Contents>>,
     clock: Arc<TestClock>,
 }
 
 impl Storage {
-    pub(super) fn new(clock: Arc<TestClock>) -> Self {
+    pub(crate) fn new(clock: Arc<TestClock>) -> Self {
         Self { contents: Arc::default(), clock }
     }
 
-    pub(super) fn contents(&self) -> std::sync::MutexGuard<'_, Contents> {
+    pub(crate) fn contents(&self) -> std::sync::MutexGuard<'_, Contents> {
         self.contents.lock().unwrap()
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.contents().messages.len()
     }
 
@@ -65,7 +75,7 @@ impl Storage {
     }
 
     /// Returns the id of the batch's last message.
-    pub(super) fn store(&self, batch: &FailedBatch, receipt: Option<&str>) -> u64 {
+    pub(crate) fn store(&self, batch: &FailedBatch, receipt: Option<&str>) -> u64 {
         let contents = &mut *self.contents();
         for document in batch.documents(Fit::within(256_000)).with_receipt(receipt) {
             let message = Message {
@@ -89,14 +99,14 @@ impl Storage {
     }
 
     /// Hides all messages, as another consumer would, or ends their visibility timeouts.
-    pub(super) fn set_hidden(&self, is_hidden: bool) {
+    pub(crate) fn set_hidden(&self, is_hidden: bool) {
         let mut contents = self.contents();
         contents.messages.values_mut().for_each(|message| message.is_hidden = is_hidden);
         contents.count(self.clock.wall());
     }
 
     /// No request leaves the process.
-    pub(super) fn aws(&self, calls: Calls) -> SdkConfig {
+    pub(crate) fn aws(&self, calls: Calls) -> SdkConfig {
         let connector = SharedHttpConnector::new(Connector { storage: self.clone(), calls });
         let credentials = Credentials::new("id", "secret", None, None, "test");
         SdkConfig::builder()
@@ -116,6 +126,9 @@ impl Storage {
         self.contents().count(now);
         if reply["Messages"] == json!([]) {
             sleep(secs(1)).await;
+        } else if action == "ReceiveMessage" {
+            let time = self.contents().receive_time;
+            sleep(time).await;
         }
         reply
     }
@@ -162,32 +175,52 @@ impl Contents {
             "GetQueueAttributes" => {
                 let counted = self.hidden.range(..=now - self.count_lag).next_back();
                 let hidden = counted.map_or(0, |(_, hidden)| *hidden);
-                let visible = self.messages.len().saturating_sub(hidden);
+                let is_counted =
+                    |it: &&Message| !it.has_expired(self.retention, now - self.count_lag);
+                let visible =
+                    self.messages.values().filter(is_counted).count().saturating_sub(hidden);
                 return json!({ "Attributes": {
                     "ApproximateNumberOfMessages": visible.to_string(),
                     "ApproximateNumberOfMessagesNotVisible": hidden.to_string(),
                     "DelaySeconds": self.delay_seconds.to_string(),
+                    "MessageRetentionPeriod": self.retention.unwrap_or(DAY).as_secs().to_string(),
                 }});
             }
-            "ReceiveMessage" => return json!({ "Messages": self.receive() }),
+            "ReceiveMessage" => return json!({ "Messages": self.receive(now) }),
+            "SendMessage" if self.retention.is_some() => {
+                let body = request["MessageBody"].as_str().unwrap().to_owned();
+                let message =
+                    Message { group: String::new(), body, sent_at: now, is_hidden: false };
+                self.last_id += 1;
+                self.messages.insert(self.last_id, message);
+            }
             "DeleteMessage" => drop(self.messages.remove(&id(request))),
             "ChangeMessageVisibilityBatch" => {
+                let mut failed = Vec::new();
                 for entry in request["Entries"].as_array().unwrap() {
-                    if let Some(message) = self.messages.get_mut(&id(entry)) {
-                        message.is_hidden = entry["VisibilityTimeout"] != 0;
+                    let Some(message) = self.messages.get_mut(&id(entry)) else { continue };
+                    message.is_hidden = entry["VisibilityTimeout"] != 0;
+                    if message.has_expired(self.retention, now) {
+                        failed.push(
+                            json!({ "Id": entry["Id"], "Code": "Gone", "SenderFault": true }),
+                        );
                     }
                 }
+                return json!({ "Failed": failed });
             }
             _ => panic!("the operator has no permission to {action}"),
         }
         json!({})
     }
 
-    /// A hidden message blocks its group.
-    fn receive(&mut self) -> Vec<Value> {
+    /// In a FIFO queue, a hidden message blocks its group.
+    fn receive(&mut self, now: Timestamp) -> Vec<Value> {
         let hidden = self.messages.values().filter(|message| message.is_hidden);
         let blocked = BTreeSet::from_iter(hidden.map(|message| message.group.clone()));
-        let available = self.messages.iter_mut().filter(|(_, it)| !blocked.contains(&it.group));
+        let available = self.messages.iter_mut().filter(|(_, it)| match self.retention {
+            Some(_) => !it.is_hidden && !it.has_expired(self.retention, now),
+            None => !blocked.contains(&it.group),
+        });
         let received = available.take(10).map(|(id, message)| {
             message.is_hidden = true;
             json!({
