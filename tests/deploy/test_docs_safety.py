@@ -1,0 +1,65 @@
+"""What people copy from the pages gives them a working reader, and loses no record."""
+
+import re
+import unittest
+
+import printed
+from stack import ROOT
+
+
+def read(name):
+    return (ROOT / name).read_text("utf-8")
+
+
+class Copied(unittest.TestCase):
+    def test_an_update_stops_a_cargo_lambda_that_would_delete_the_settings(self):
+        pages = read("docs/guides/cargo-lambda.md") + read("docs/upgrading.md")
+        _creation, *updates = re.findall(r"cargo lambda deploy orders-reader .+", pages)
+        self.assertEqual([" --merge-env " in command for command in updates], [True] * 3)
+
+    def test_the_pages_ask_for_a_sam_that_deploys_the_latest_build(self):
+        """With CARGO_TARGET_DIR, the versions from 1.157 to 1.164 deploy an earlier build."""
+        for name in "docs/deploy.md", "examples/rust-handler/template/README.md", "tools/dist/readme.py":
+            self.assertEqual(re.findall(r"SAM.*? (1\.\d+) or newer", read(name)), ["1.165"], name)
+
+    def test_a_first_example_with_a_retry_limit_also_bisects_and_notifies(self):
+        for folder, language, settings in [
+            ("terraform", "hcl", ("maximum_retry_attempts", "bisect_batch_on_function_error = true", "alarm_topic")),
+            ("cdk", "ts", ("retryAttempts", "bisectBatchOnError: true", "alarmTopic")),
+        ]:
+            page = read(f"deploy/{folder}/README.md")
+            example = page.partition(f"```{language}\n")[2].partition("```")[0]
+            self.assertEqual([setting for setting in settings if setting not in example], [], folder)
+            self.assertIn("(../../docs/production.md)", page)
+
+    def test_a_page_creates_the_stream_that_it_deploys_unless_that_is_the_users_own(self):
+        deployed = {
+            (page, stream)
+            for page, text in printed.pages().items()
+            for stream in re.findall(r"--parameter-overrides .*StreamName=(\w+)", text)
+            if stream != "orders"
+        }
+        self.assertIn(("examples/python-windows/README.md", "sales"), deployed)
+        for page, stream in deployed:
+            self.assertIn(f"create-stream --stream-name {stream} ", read(page), page)
+
+
+class Runbook(unittest.TestCase):
+    def section(self, heading):
+        return read("docs/repairs.md").partition(f"### {heading}\n")[2].partition("\n#")[0]
+
+    def test_a_record_is_dropped_only_for_what_a_later_change_of_its_item_has_set(self):
+        """A producer such as DMS gives a whole table one partition key."""
+        section = self.section("Overtaken records")
+        self.assertRegex(section, r"\n5\. .*Drop each record .*of the same item")
+        self.assertRegex(section, r"\n6\. .*only some of a dropped record's fields")
+
+    def test_wrong_totals_begin_at_the_bad_releases_first_record(self):
+        """The good release's last batch may not have been committed."""
+        self.assertRegex(self.section("Wrong totals"), r"first `eventID` that the \*\*bad\*\* release got.*`--at`")
+
+    def test_each_receive_is_a_long_poll(self):
+        """A short poll may miss a lone message."""
+        commands = re.findall(r"aws sqs receive-message .+", "\n".join(printed.pages().values()))
+        self.assertTrue(commands)
+        self.assertEqual([command for command in commands if "--wait-time-seconds" not in command], [])
