@@ -354,7 +354,7 @@ impl Bounds<'_> {
         self.0.settings.max_shards.map_or(1, |most| shards.div_ceil(most))
     }
 
-    /// `no-crowd`: the most runs at a time, as under *Concurrency* in the page on deployment.
+    /// `no-crowd`: the most runs at a time, as under *Concurrency* in *Capacity*.
     pub fn concurrency(self) -> usize {
         let settings = &self.0.settings;
         match settings.mode {
