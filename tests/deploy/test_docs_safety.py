@@ -5,6 +5,7 @@ import unittest
 
 import printed
 from stack import ROOT
+from test_docs import section
 
 
 def read(name):
@@ -45,18 +46,16 @@ class Copied(unittest.TestCase):
 
 
 class Runbook(unittest.TestCase):
-    def section(self, heading):
-        return read("docs/repairs.md").partition(f"### {heading}\n")[2].partition("\n#")[0]
-
     def test_a_record_is_dropped_only_for_what_a_later_change_of_its_item_has_set(self):
         """A producer such as DMS gives a whole table one partition key."""
-        section = self.section("Overtaken records")
-        self.assertRegex(section, r"\n5\. .*Drop each record .*of the same item")
-        self.assertRegex(section, r"\n6\. .*only some of a dropped record's fields")
+        steps = section("repairs.md", "Overtaken records")
+        self.assertRegex(steps, r"\n5\. .*Drop each record .*of the same item")
+        self.assertRegex(steps, r"\n6\. .*only some of a dropped record's fields")
 
     def test_wrong_totals_begin_at_the_bad_releases_first_record(self):
         """The good release's last batch may not have been committed."""
-        self.assertRegex(self.section("Wrong totals"), r"first `eventID` that the \*\*bad\*\* release got.*`--at`")
+        steps = section("repairs.md", "Wrong totals")
+        self.assertRegex(steps, r"first `eventID` that the \*\*bad\*\* release got.*`--at`")
 
     def test_each_receive_is_a_long_poll(self):
         """A short poll may miss a lone message."""

@@ -78,14 +78,8 @@ impl Storage {
     pub(crate) fn store(&self, batch: &FailedBatch, receipt: Option<&str>) -> u64 {
         let contents = &mut *self.contents();
         for document in batch.documents(Fit::within(256_000)).with_receipt(receipt) {
-            let message = Message {
-                group: format!("{:?} {}", batch.namespace, batch.shard),
-                body: document.unwrap().json,
-                sent_at: self.clock.wall() + contents.ahead,
-                is_hidden: false,
-            };
-            contents.last_id += 1;
-            contents.messages.insert(contents.last_id, message);
+            let group = format!("{:?} {}", batch.namespace, batch.shard);
+            contents.push(group, document.unwrap().json, self.clock.wall() + contents.ahead);
         }
         contents.last_id
     }
@@ -165,6 +159,11 @@ impl Storage {
 }
 
 impl Contents {
+    fn push(&mut self, group: String, body: String, sent_at: Timestamp) {
+        self.last_id += 1;
+        self.messages.insert(self.last_id, Message { group, body, sent_at, is_hidden: false });
+    }
+
     fn count(&mut self, now: Timestamp) {
         self.hidden.insert(now, self.messages.values().filter(|it| it.is_hidden).count());
     }
@@ -189,10 +188,7 @@ impl Contents {
             "ReceiveMessage" => return json!({ "Messages": self.receive(now) }),
             "SendMessage" if self.retention.is_some() => {
                 let body = request["MessageBody"].as_str().unwrap().to_owned();
-                let message =
-                    Message { group: String::new(), body, sent_at: now, is_hidden: false };
-                self.last_id += 1;
-                self.messages.insert(self.last_id, message);
+                self.push(String::new(), body, now);
             }
             "DeleteMessage" => drop(self.messages.remove(&id(request))),
             "ChangeMessageVisibilityBatch" => {
