@@ -8,6 +8,12 @@ use crate::destination::DestinationArn;
 const RAISE_QUOTA: &str = "ask AWS to raise the queue's quota of in-flight messages, or if receiving took over 30 \
                            minutes, redrive from a machine in the queue's region";
 
+const RAISE_RETENTION: &str = "if the queue's retention can be raised, do that, and repeat this command in a \
+                               minute; otherwise save the batches now with --export";
+
+const REPEAT: &str =
+    "repeat a redrive with --apply while it deletes batches; order is not kept between commands";
+
 /// Messages that a queue has counted, and that neither this redrive nor another consumer has received.
 #[derive(Clone, Debug)]
 pub(crate) struct Shortfall {
@@ -30,24 +36,22 @@ impl Shortfall {
     pub(crate) fn error(&self) -> ToolError {
         match self.cause {
             // SQS chooses the part, so a repeat is sure to get further only after a deletion.
-            ShortfallCause::Quota => self.failure().help(
-                "repeat a redrive with --apply while it deletes batches; order is not kept between commands",
-            ).help(format!("if it deletes none, {RAISE_QUOTA}")),
-            ShortfallCause::Expiry => self.failure().help("in a minute, a dry run shows whether any batch is left"),
+            ShortfallCause::Quota => {
+                self.failure().help(REPEAT).help(format!("if it deletes none, {RAISE_QUOTA}"))
+            }
+            ShortfallCause::Expiry => {
+                self.failure().help("in a minute, a dry run shows whether any batch is left")
+            }
         }
     }
 
     /// The error of a command that cannot work on a part, for the given `reason`.
     pub(super) fn refusal(&self, reason: impl Display) -> ToolError {
-        self.failure().note(format!("nothing was delivered, because {reason}")).help(
-            match self.cause {
-                ShortfallCause::Quota => RAISE_QUOTA,
-                ShortfallCause::Expiry => {
-                    "if the queue's retention can be raised, do that, and repeat this command in a \
-                                       minute; otherwise save the batches now with --export"
-                }
-            },
-        )
+        let advice = match self.cause {
+            ShortfallCause::Quota => RAISE_QUOTA,
+            ShortfallCause::Expiry => RAISE_RETENTION,
+        };
+        self.failure().note(format!("nothing was delivered, because {reason}")).help(advice)
     }
 
     fn failure(&self) -> ToolError {
