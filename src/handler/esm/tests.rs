@@ -250,7 +250,10 @@ async fn windowed_arrival<T: DeserializeOwned + Send + 'static>() -> Result<T, H
     let window =
         TumblingWindow::new(Timestamp::from_secs(0), Timestamp::from_secs(60), r#"{"count":7}"#);
     let arrived_at = Some(Timestamp::from_millis(1_700_000_000_250));
-    handler.handle(batch([Record { arrived_at, ..plain(1) }]).with_window(window)).await?;
+    assert_eq!(
+        handler.handle(batch([Record { arrived_at, ..plain(1) }]).with_window(window)).await?,
+        Handled::All
+    );
     Ok(arrivals.try_recv().unwrap())
 }
 

@@ -68,7 +68,10 @@ async fn writes_large_lines_for_ever() {
     let mut large = plain(1);
     large.data = vec![7; 1_500_000].into();
     loop {
-        jsonl.handle(batch([large.clone(), large.clone()])).await.unwrap();
+        assert_eq!(
+            jsonl.handle(batch([large.clone(), large.clone()])).await.unwrap(),
+            Handled::All
+        );
     }
 }
 
@@ -79,7 +82,7 @@ async fn a_writer_that_is_killed_tears_no_line_but_its_own() {
     let jsonl = open(&path);
     let size = || std::fs::metadata(&path).unwrap().len();
     for number in 1..=10 {
-        jsonl.handle(batch([plain(number)])).await.unwrap();
+        assert_eq!(jsonl.handle(batch([plain(number)])).await.unwrap(), Handled::All);
         let before = size();
         let child = test("writes_large_lines_for_ever", &path).spawn();
         let mut child = KillOnDrop(child.unwrap());
@@ -91,7 +94,7 @@ async fn a_writer_that_is_killed_tears_no_line_but_its_own() {
         }
         drop(child);
     }
-    jsonl.handle(batch([plain(11)])).await.unwrap();
+    assert_eq!(jsonl.handle(batch([plain(11)])).await.unwrap(), Handled::All);
     let text = std::fs::read_to_string(&path).unwrap();
     let small = text.lines().filter(|line| line.len() < 1_000);
     let mine: Vec<_> = small

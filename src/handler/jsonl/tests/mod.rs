@@ -89,8 +89,8 @@ async fn a_line_has_every_field_of_its_record() {
 async fn an_existing_file_is_appended_to_after_its_torn_line() {
     let scratch = Scratch::new();
     std::fs::write(scratch.file(), "{\"whole\":true}\n{\"torn").unwrap();
-    open(&scratch.file()).handle(batch([plain(1)])).await.unwrap();
-    open(&scratch.file()).handle(batch([plain(2)])).await.unwrap();
+    assert_eq!(open(&scratch.file()).handle(batch([plain(1)])).await.unwrap(), Handled::All);
+    assert_eq!(open(&scratch.file()).handle(batch([plain(2)])).await.unwrap(), Handled::All);
     let text = std::fs::read_to_string(scratch.file()).unwrap();
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines[..2], ["{\"whole\":true}", "{\"torn"]);
@@ -103,10 +103,10 @@ async fn a_line_that_was_torn_since_the_last_batch_is_ended() {
     let scratch = Scratch::new();
     let jsonl = open(&scratch.file());
     for number in 1..4 {
-        jsonl.handle(batch([plain(number)])).await.unwrap();
+        assert_eq!(jsonl.handle(batch([plain(number)])).await.unwrap(), Handled::All);
         append(&scratch.file(), "{\"torn");
     }
-    jsonl.handle(batch([plain(4), plain(5)])).await.unwrap();
+    assert_eq!(jsonl.handle(batch([plain(4), plain(5)])).await.unwrap(), Handled::All);
     let text = std::fs::read_to_string(scratch.file()).unwrap();
     let whole: Vec<Value> =
         text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
@@ -230,7 +230,7 @@ async fn a_call_dropped_while_waiting_writes_nothing() {
     let waiting = jsonl.handle(batch([plain(1)]));
     assert!(tokio::time::timeout(Duration::from_millis(1), waiting).await.is_err());
     drop(busy);
-    jsonl.handle(batch([plain(2)])).await.unwrap();
+    assert_eq!(jsonl.handle(batch([plain(2)])).await.unwrap(), Handled::All);
     let lines = lines(&scratch.file());
     assert_eq!(lines.len(), 1);
     assert_eq!(lines[0]["sequence"], "2");
@@ -283,7 +283,7 @@ async fn an_abandoned_write_fails_other_calls_but_a_slow_one_does_not() {
     let error = jsonl.handle(batch([plain(1)])).await.unwrap_err();
     assert_eq!(error.kind(), FailureKind::NotTried);
     drop(hanging);
-    jsonl.handle(batch([plain(1)])).await.unwrap();
+    assert_eq!(jsonl.handle(batch([plain(1)])).await.unwrap(), Handled::All);
     let _slow = jsonl.sink.clone().lock_owned().await;
     assert!(timeout(10 * LOCK_TIMEOUT, jsonl.handle(batch([plain(2)]))).await.is_err());
 }

@@ -13,14 +13,14 @@ async fn a_moved_file_is_recreated() {
     let path = scratch.file();
     let moved = scratch.0.join("records.jsonl.1");
     let jsonl = open(&path);
-    jsonl.handle(batch([plain(1)])).await.unwrap();
+    assert_eq!(jsonl.handle(batch([plain(1)])).await.unwrap(), Handled::All);
     std::fs::rename(&path, &moved).unwrap();
-    jsonl.handle(batch([plain(2)])).await.unwrap();
+    assert_eq!(jsonl.handle(batch([plain(2)])).await.unwrap(), Handled::All);
     assert_eq!((sequences(&moved), sequences(&path)), (vec!["1".to_owned()], vec!["2".to_owned()]));
     // The rotation may have created a new file already.
     std::fs::rename(&path, &moved).unwrap();
     std::fs::write(&path, "{\"sequence\":\"other\"}\n{\"torn").unwrap();
-    jsonl.handle(batch([plain(3)])).await.unwrap();
+    assert_eq!(jsonl.handle(batch([plain(3)])).await.unwrap(), Handled::All);
     let text = std::fs::read_to_string(&path).unwrap();
     let lines: Vec<_> = text.lines().collect();
     assert_eq!(lines[..2], ["{\"sequence\":\"other\"}", "{\"torn"]);
@@ -33,7 +33,7 @@ async fn a_deleted_file_is_recreated() {
     let path = scratch.file();
     let jsonl = open(&path);
     for number in 1..4 {
-        jsonl.handle(batch([plain(number)])).await.unwrap();
+        assert_eq!(jsonl.handle(batch([plain(number)])).await.unwrap(), Handled::All);
         assert_eq!(sequences(&path), [number.to_string()]);
         std::fs::remove_file(&path).unwrap();
     }
@@ -46,14 +46,14 @@ async fn a_directory_that_was_deleted_fails_the_batch_until_it_is_back() {
     let path = folder.join("records.jsonl");
     std::fs::create_dir(&folder).unwrap();
     let jsonl = open(&path);
-    jsonl.handle(batch([plain(1)])).await.unwrap();
+    assert_eq!(jsonl.handle(batch([plain(1)])).await.unwrap(), Handled::All);
     std::fs::remove_dir_all(&folder).unwrap();
     let batch = batch([plain(2)]);
     let error = jsonl.handle(batch.clone()).await.unwrap_err().text().to_owned();
     assert!(error.contains("create its directory first"), "{error}");
     assert_eq!(batch.done(), 0);
     std::fs::create_dir(&folder).unwrap();
-    jsonl.handle(batch).await.unwrap();
+    assert_eq!(jsonl.handle(batch).await.unwrap(), Handled::All);
     assert_eq!(sequences(&path), ["2"]);
 }
 
@@ -70,7 +70,7 @@ async fn concurrent_rotation_loses_no_line() {
             let rotated = rotated.clone();
             move || std::fs::rename(path, rotated)
         });
-        jsonl.handle(batch([plain(number)])).await.unwrap();
+        assert_eq!(jsonl.handle(batch([plain(number)])).await.unwrap(), Handled::All);
         let _ = rotating.await.unwrap();
         kept.push(rotated);
     }
