@@ -14,7 +14,9 @@ use crate::engine::processor::item::Disposition;
 use crate::engine::unpack;
 use crate::esm::records_of;
 use crate::handler::local::{self, LocalOptions};
-use crate::handler::{AnyHandler, Batch, Handled, Handler, HandlerError, TumblingWindow};
+use crate::handler::{
+    AnyHandler, Batch, BatchContext, Handled, Handler, HandlerError, TumblingWindow,
+};
 use crate::lease::item_json;
 use crate::record::Record;
 use crate::source::{StreamName, is_table_stream};
@@ -221,21 +223,24 @@ impl Outline<'_> {
     fn batch(&self, records: Vec<Record>, invocation: &str) -> Option<Batch> {
         let arn = self.stream_arn()?;
         let of_first_record = || self.entries.first()?.id.as_deref()?.split(':').next();
-        let mut batch = Batch::of_records(records)
+        let batch = Batch::of_records(records)
             .stream(StreamName::parse(arn).ok()?, arn)
             .shard(self.shard_id.as_deref().or_else(of_first_record)?)
-            .invocation(invocation)
-            .transactional(self.transactional);
-        if let Some(token) = self.fencing_token {
-            batch = batch.fencing_token(token);
-        }
-        let Some(WindowBounds { start, end }) = &self.window else { return Some(batch.build()) };
+            .invocation(invocation);
+        let context = BatchContext {
+            fencing_token: self.fencing_token,
+            is_transactional: self.transactional,
+            // Only `run` holds a lease. A handler in `esm` has its reply read here, and not by the tool.
+            is_redrive: self.fencing_token.is_none(),
+        };
+        let batch = batch.build().with_context(context);
+        let Some(WindowBounds { start, end }) = &self.window else { return Some(batch) };
         let state = self.state.map_or(TumblingWindow::EMPTY, RawValue::get);
         let mut window = TumblingWindow::new(start.parse().ok()?, end.parse().ok()?, state);
         if self.is_final_invoke_for_window {
             window = window.into_final(self.is_window_terminated_early);
         }
-        Some(batch.build().with_window(window))
+        Some(batch.with_window(window))
     }
 }
 
@@ -278,6 +283,18 @@ mod tests {
         assert_eq!(ask(failing_on_b(), "on,whole-batches", &batch).await, "Leasehold.Throttled");
         let rejecting = |_: Batch| async { Err::<(), _>(HandlerError::invalid("no order")) };
         assert_eq!(ask(rejecting, "on", &batch).await, "LeaseholdInvalid");
+    }
+
+    /// §redrive-needs-handling
+    #[cfg(feature = "esm")]
+    #[tokio::test]
+    async fn esm_handlers_misspelled_failure_fails_only_a_redrive() {
+        let reply = || json!({ "batch_item_failures": [{ "item_identifier": "1" }] });
+        let handler =
+            || crate::esm(move |_| async move { Ok::<_, lambda_runtime::Error>(reply()) });
+        assert_eq!(ask(handler(), "on", &Batch::of(["a"]).build()).await, "HandlerError");
+        let of_run = Batch::of(["a"]).fencing_token(1).build();
+        assert_eq!(ask(handler(), "on", &of_run).await, json!({ "batchItemFailures": [] }));
     }
 
     #[tokio::test]

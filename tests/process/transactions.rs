@@ -294,6 +294,27 @@ async fn returned_writes_are_committed_or_reported_as_ignored() {
 }
 
 #[tokio::test]
+async fn ignored_writes_raise_the_alarm_but_their_batch_succeeds() {
+    for (items, alarms) in [(json!([add_one("all")]), 1), (json!([]), 0), (Value::Null, 0)] {
+        let world = payments().await;
+        let target = Target::start(move |_| Reply::ok(json!({ "TransactItems": items }))).await;
+        target.keep(true);
+        let function = reader(&world, &target).spawn().await;
+        let summary = function.invoke(Invocation::default()).await.unwrap();
+        assert_eq!(summary["records"], 3, "{summary}");
+        let records = |(_, event): &(String, Value)| event["Records"].as_array().unwrap().len();
+        assert_eq!(target.payloads().iter().map(records).sum::<usize>(), 3, "none is retried");
+
+        // The pattern of the stack's metric filter is `{ $.FailedRuns > 0 }`.
+        let output = crate::processes::final_output(&function).await;
+        let lines = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let counted = lines.filter(|line| line["FailedRuns"].as_u64() > Some(0));
+        let events = Vec::from_iter(counted.map(|mut line| line["event"].take()));
+        assert_eq!(events, vec!["transact_items_ignored"; alarms], "{output}");
+    }
+}
+
+#[tokio::test]
 async fn a_local_programs_reply_is_committed() {
     let world = payments().await;
     let script =

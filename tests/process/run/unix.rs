@@ -167,3 +167,15 @@ async fn concurrency_caps_the_programs() {
     });
     assert_eq!(most.max(), Some(2), "{log}");
 }
+
+#[tokio::test]
+async fn script_with_windows_line_endings_is_explained() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let (laptop, _) = Laptop::with_records(&["a"]).await;
+    std::fs::write(laptop.path("handle"), "#!/bin/sh\r\ncat\r\n").unwrap();
+    std::fs::set_permissions(laptop.path("handle"), PermissionsExt::from_mode(0o755)).unwrap();
+    let tool = Running::start(laptop.tool(&format!("{DRAIN} --in-memory -- ./handle")));
+    tool.prints("os error 2").await;
+    assert_has(&tool.texts()[1], "check its #! line");
+}

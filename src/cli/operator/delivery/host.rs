@@ -330,10 +330,10 @@ impl<J: Journal> Host for ToolHost<'_, J> {
         RetryHints::default()
     }
 
-    async fn abandon(&mut self, _: &mut Work, (): (), _: Unfinished<'_>) -> Halt {
+    async fn abandon(&mut self, _: &mut Work, (): (), call: Unfinished<'_>) -> Halt {
         if self.origin.stop.is_cancelled() {
             // A program's call counts as not started if it fails or is killed after a signal.
-            if self.journal.is_none() {
+            if self.journal.is_none() && !call.batch.is_waiting() {
                 self.lost_call = Some(LostCall::Stopped);
             }
             Halt::Interrupted

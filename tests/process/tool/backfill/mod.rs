@@ -5,6 +5,7 @@ mod notices;
 mod outage;
 mod plan;
 mod spools;
+mod unhandled;
 
 use std::collections::HashMap;
 use std::process::Stdio;

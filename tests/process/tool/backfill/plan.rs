@@ -117,3 +117,32 @@ async fn a_rebuild_warns_of_what_it_cannot_check_and_of_the_changes_that_it_skip
     copying.ok("reset --to trim_horizon --apply").await;
     assert_has(&in_source.run("backfill", 0).await[1], ["a view in the source table cannot"]);
 }
+
+#[tokio::test]
+async fn dry_run_with_a_doubtful_filter_does_not_advise_apply() {
+    let orders = Orders::start(StreamViewType::NewImage, |event| count_items(&event)).await;
+    orders.fill([AttributeValue::Null(true)]).await;
+    let filtering = |filter| orders.tool.clone().with("LEASEHOLD_FILTER", filter);
+    let sound = filtering(r#"{"dynamodb":{"Keys":{"id":{"N":[{"prefix":"0"}]}}}}"#);
+    assert_has(&sound.run("backfill", 0).await.concat(), ["add --apply"]);
+
+    let without_type = filtering(r#"{"dynamodb":{"Keys":{"id":[{"prefix":"o-"}]}}}"#);
+    let of_old_image = filtering(r#"{"dynamodb":{"OldImage":{"id":{"N":["0"]}}}}"#);
+    for tool in [&without_type, &of_old_image] {
+        let [_, warnings] = tool.run("check", 0).await;
+        let of_check = warnings.lines().find(|line| line.contains("a filter pattern")).unwrap();
+        let dry_run = tool.run("backfill", 0).await.concat();
+        assert_has(&dry_run, [of_check, "do not empty a view"]);
+        assert!(!dry_run.contains("add --apply"), "{dry_run}");
+    }
+    assert_has(&without_type.ok(APPLY).await, ["the filter excluded 1. The next run delivers"]);
+}
+
+#[tokio::test]
+async fn advice_to_empty_a_view_comes_with_the_filters_warning() {
+    let Orders { world, tool, .. } = &with_one_item().await;
+    let put = world.dynamo.client().put_item().table_name("totals");
+    put.item("name", AttributeValue::S("items".into())).send().await.unwrap();
+    let tool = tool.clone().with("LEASEHOLD_FILTER", r#"{"dynamodb":{"Keys":{"id":["0"]}}}"#);
+    assert_has(&tool.run(APPLY, 5).await[1], ["warning: a filter pattern", "totals has items"]);
+}

@@ -245,3 +245,19 @@ async fn with_parking_no_advice_reorders_a_key() {
         assert_eq!(incident.applied().await, [1, 2]);
     }
 }
+
+#[tokio::test]
+async fn full_temporary_directory_hides_no_message() {
+    let incident = Incident::start(1).await;
+    for number in 1..=10 {
+        incident.store(&incident.batch(0, &[number], &[]));
+    }
+    // A limit on the size of files fails the writes, as a full disk does.
+    let limited = format!("trap '' XFSZ; ulimit -f 2; exec leasehold redrive {QUEUE} --apply");
+    let error = incident.run(&format!("sh -c \"{limited}\""), 1).await;
+    assert!(error.contains("see TMPDIR"), "{error}");
+    assert!(incident.storage().hidden.is_empty());
+
+    incident.run(advised(&error, "continue with"), 0).await;
+    assert_eq!(incident.applied().await, Vec::from_iter(1..=10));
+}

@@ -31,7 +31,12 @@ impl Incident {
     }
 
     /// A document as the mapping sends it to a queue. Each is given up in a later second, by a request of its own.
-    fn range_document(&self, arn: &str, [first, last]: [&str; 2], records: usize) -> Value {
+    pub(super) fn range_document(
+        &self,
+        arn: &str,
+        [first, last]: [&str; 2],
+        records: usize,
+    ) -> Value {
         let id = self.storage().documents.len() + 1;
         json!({
             "requestContext": {

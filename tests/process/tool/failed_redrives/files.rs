@@ -184,3 +184,16 @@ async fn closed_pipe_is_reported_only_after_records_were_applied() {
     assert!(error.contains("do not repeat this command"), "{error}");
     assert_eq!(incident.applied().await, [1]);
 }
+
+#[tokio::test]
+async fn success_warns_of_a_second_redrive_unless_transactions_are_on() {
+    for (tables, ending) in [
+        ("", "The file is unchanged, so redriving it again would apply 2 records twice.\n"),
+        ("lists", "The file is unchanged.\n"),
+    ] {
+        let incident = Incident::start(1).await.with("LEASEHOLD_TRANSACTION_TABLES", tables);
+        incident.store(&incident.batch(0, &[1, 2], &[]));
+        incident.run(APPLY, 0).await;
+        assert!(incident.printed().ends_with(ending), "{}", incident.printed());
+    }
+}

@@ -128,6 +128,12 @@ impl Advisor<'_> {
             ErrorKind::Throttled { records } => return self.for_throttle(*records),
             ErrorKind::Unreadable { batch } => return vec![self.for_unreadable(batch)],
             ErrorKind::Archived { batch } => return self.for_archived(batch),
+            // The command line has the wrong program, so it must not be repeated.
+            ErrorKind::ProgramRejected => {
+                let from =
+                    |file: String| format!("give the corrected command `--from {}`", quoted(&file));
+                return Vec::from_iter(self.new_file().map(from));
+            }
             ErrorKind::Credentials => "sign in again or renew the credentials, and ",
             ErrorKind::Unavailable => "once the service answers again, ",
             ErrorKind::MessageLost => "if any batch is left, ",

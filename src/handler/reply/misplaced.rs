@@ -1,0 +1,102 @@
+//! Finds a report of failed records that is misspelled, nested or inside a string (§redrive-needs-handling). Pure.
+//!
+//! The reply is searched as text, because the report may be JSON in a string, Python's `repr`, or among log lines.
+
+use std::collections::HashSet;
+
+use crate::record::Record;
+
+/// Whether a list in `reply` seems to report one of the records that were `sent` as failed.
+pub(super) fn names_a_failure(reply: &[u8], sent: &[Record]) -> bool {
+    let text = String::from_utf8_lossy(reply).to_ascii_lowercase().replace('_', "");
+    let known: HashSet<_> = sent.iter().map(|record| record.sequence.as_str()).collect();
+    // A change keeps the leading zeros of its sequence number.
+    let is_known =
+        |number: &str| known.contains(number) || known.contains(number.trim_start_matches('0'));
+
+    let mut rest = text.as_str();
+    while let Some((before, after)) = rest.split_once('[') {
+        rest = after;
+        // A single typing mistake leaves one half of the key intact. The less the key resembles Lambda's, the more the
+        // entries must, because a handler may also list its own failures or results.
+        let required_word = match last_key(before) {
+            Some(key) if key.contains("batchitem") => "",
+            Some(key) if key.contains("fail") => "identifier",
+            None if after.trim_start().starts_with('{') => "itemidentifier",
+            _ => continue,
+        };
+        let (list, after_list) = after.split_at(list_length(after));
+        let names_record = list.split(|c: char| !c.is_ascii_digit()).any(is_known);
+        if names_record && list.contains(required_word) {
+            return true;
+        }
+        rest = after_list;
+    }
+    false
+}
+
+/// The key with which `text` ends, as in `{"key": `.
+fn last_key(text: &str) -> Option<&str> {
+    let quoted = text.trim_end().strip_suffix([':', '='])?;
+    let key = quoted.trim_end_matches([' ', '"', '\'', '\\']);
+    key.rsplit(['"', '\'', '{', ',', '\n']).next()
+}
+
+/// The length of `text` up to the bracket that closes an open list, or its whole length.
+fn list_length(text: &str) -> usize {
+    let mut depth = 1_usize;
+    for (index, bracket) in text.match_indices(['[', ']']) {
+        depth = if bracket == "[" { depth + 1 } else { depth - 1 };
+        if depth == 0 {
+            return index;
+        }
+    }
+    text.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::handler::testing::plain;
+
+    fn is_failure(reply: &str) -> bool {
+        names_a_failure(reply.as_bytes(), &[plain(41), plain(42)])
+    }
+
+    #[test]
+    fn misplaced_report_is_found() {
+        for reply in [
+            r#""{\"batchItemFailures\": [{\"itemIdentifier\": \"42\"}]}""#,
+            r#""{\n  \"batchItemFailures\": [\n    {\"itemIdentifier\": \"42\"}\n  ]\n}""#,
+            r#""{'batchItemFailures': [{'itemIdentifier': '42'}]}""#,
+            r#"{"statusCode":200,"body":"{\"batchItemFailures\":[{\"itemIdentifier\":\"42\"}]}"}"#,
+            r#"{"body":{"batchItemFailures":[{"itemIdentifier":"0042"}]}}"#,
+            r#"{"BatchItemFailures":[{"ItemIdentifier":"42"}]}"#,
+            r#"{"batch_item_failures":[{"item_identifier":"42"}]}"#,
+            r#"{"batchItemFaliures":[{"id":"shardId-0:42"}]}"#,
+            r#"{"bacthItemFailures":[{"why":"no tags[0]","itemIdentifier":42}]}"#,
+            r#"{"done":["41"],"failures":[{"itemIdentifier":"42"}]}"#,
+            r#"[{"itemIdentifier":"42"}]"#,
+            "\u{1b}[32mworking\n{\"batchItemFailure\": [{\"id\": \"42\"}]}\n",
+        ] {
+            assert!(is_failure(reply), "{reply}");
+        }
+    }
+
+    #[test]
+    fn other_mentions_of_a_record_are_no_failure() {
+        for reply in [
+            "",
+            r#""{\"batchItemFailures\": [], \"lastIdentifier\": \"42\"}""#,
+            r#"{"batchItemFailure":[],"done":[{"itemIdentifier":"42"}]}"#,
+            r#"{"failed":0,"items":[{"itemIdentifier":"42"}]}"#,
+            r#"{"failed":[{"sequence":"42","savedIn":"errors"}]}"#,
+            r#"{"batchItemFailure":[{"itemIdentifier":"420"}]}"#,
+            r#"{"Item":{"failed":{"L":[{"M":{"itemIdentifier":{"S":"42"}}}]}}}"#,
+            r#"[{"identifier":"42"}]"#,
+            "[handled itemIdentifier 42]\n",
+        ] {
+            assert!(!is_failure(reply), "{reply}");
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Replies that report a failed record in a place where the reader does not look (§redrive-needs-handling).
+
+use super::*;
+
+const APPLY: &str = "leasehold redrive --apply";
+const CAUSE: &str = "has batchItemFailures misspelled, nested or inside a string";
+
+/// The records 1 and 2, whose sequence numbers are the same, and a handler that always gives this reply.
+async fn replying(reply: Value) -> Incident {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1, 2], &[]));
+    incident.fail_calls(move |_| Some((0, Reply::ok(reply.clone()))));
+    incident
+}
+
+#[tokio::test]
+async fn misplaced_failure_keeps_the_batch() {
+    let failures = json!([{ "itemIdentifier": "2" }]);
+    let as_string = json!({ "batchItemFailures": failures }).to_string();
+    for reply in [json!(as_string), json!({ "batchItemFailure": failures })] {
+        let incident = replying(reply).await;
+        let error = incident.run(APPLY, 1).await;
+        assert!(error.contains(CAUSE), "{error}");
+        assert_eq!(incident.storage().documents.len(), 1);
+
+        incident.end_faults();
+        incident.run(advised(&error, "if the handler is wrong"), 0).await;
+        assert_eq!(incident.applied().await, [1, 2]);
+    }
+}
+
+#[tokio::test]
+async fn misplaced_failure_beside_writes_commits_nothing() {
+    let reply = json!({ "TransactItems": [], "batchItemFailure": [{ "itemIdentifier": "2" }] });
+    let incident = replying(reply).await.with("LEASEHOLD_TRANSACTION_TABLES", "lists");
+    let error = incident.run(APPLY, 1).await;
+    assert!(error.contains("a transaction covers all records"), "{error}");
+    assert_eq!(incident.storage().documents.len(), 1);
+}
+
+#[tokio::test]
+async fn programs_misspelled_failure_keeps_the_batch() {
+    let incident = replying(Value::Null).await;
+    let script =
+        r#"cat >/dev/null; echo working; echo '{"batchItemFailure": [{"itemIdentifier": "2"}]}'"#;
+    std::fs::write(incident.folder.path().join("handle"), script).unwrap();
+    let error = incident.run(&format!("{APPLY} -- sh handle"), 1).await;
+    assert!(error.contains(CAUSE), "{error}");
+    assert_eq!(incident.storage().documents.len(), 1);
+}
+
+#[tokio::test]
+async fn empty_list_succeeds_beside_a_sequence_number() {
+    let as_string = json!({ "batchItemFailures": [], "lastIdentifier": "2" }).to_string();
+    for reply in [json!(as_string), json!({ "batchItemFailure": [], "last": "2" })] {
+        let incident = replying(reply).await;
+        incident.run(APPLY, 0).await;
+        assert!(incident.storage().documents.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn misplaced_failure_is_ignored_if_failures_are_not_reported() {
+    let reply = json!({ "batchItemFailure": [{ "itemIdentifier": "2" }] });
+    let incident = replying(reply).await.with("LEASEHOLD_REPORT_BATCH_ITEM_FAILURES", "false");
+    incident.run(APPLY, 0).await;
+    assert!(incident.storage().documents.is_empty());
+}
+
+#[tokio::test]
+async fn only_real_writes_need_transactions() {
+    for (items, code) in [(json!([{ "Put": {} }]), 1), (json!([]), 0), (Value::Null, 0)] {
+        let incident = replying(json!({ "TransactItems": items })).await;
+        let error = incident.run(APPLY, code).await;
+        assert_eq!(error.contains("this command cannot commit"), code == 1, "{error}");
+    }
+}
