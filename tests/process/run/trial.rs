@@ -148,6 +148,43 @@ async fn a_script_is_warned_that_the_function_will_miss_records() {
     );
 }
 
+#[tokio::test]
+async fn in_memory_after_the_program_is_refused_before_any_lease() {
+    let (mut laptop, _) = Laptop::with_records(&["a"]).await;
+    deploy(&mut laptop, json!({})).await;
+    let start = |line: &str| {
+        let mut command = laptop.tool(line);
+        command.args(["--", "sh", "-c", "cat", "--in-memory"]);
+        Running::start(command)
+    };
+    for line in [TRIAL, &format!("{TRIAL} --namespace trial")] {
+        assert_last_line(&start(line).ends(2).await[1], "put it before --");
+    }
+    assert!(laptop.world.dynamo_proxy.counts().is_empty());
+
+    assert_has(&start(&format!("{TRIAL} --in-memory")).ends(0).await[0], "sequenceNumber");
+    assert!(laptop.world.dynamo_proxy.counts().is_empty());
+    // Without a deployed function, the program may well have such an option.
+    assert_has(&start(DRAIN).ends(0).await[0], "sequenceNumber");
+}
+
+#[tokio::test]
+async fn given_up_batch_does_not_join_a_torn_line() {
+    let (laptop, _) = Laptop::with_records(&["a"]).await;
+    let torn = r#"{"requestContext":{"#;
+    std::fs::write(laptop.path("failed"), torn).unwrap();
+    for _ in 0..2 {
+        let line = format!("{DRAIN} --in-memory --retries 0 --on-failure failed");
+        laptop.start(&line, "exit 2").ends(0).await;
+    }
+    let text = laptop.read("failed");
+    let (first, others) = text.split_once('\n').unwrap();
+    assert_eq!((first, json_lines(others).len()), (torn, 2));
+
+    let [out, _] = laptop.start("redrive --from failed --skip 1 --apply", "cat").ends(0).await;
+    assert_has(&out, "sequenceNumber");
+}
+
 fn add_one(table: &str, account: &str) -> Value {
     json!({ "Update": {
         "TableName": table, "Key": { "account": { "S": account } },
