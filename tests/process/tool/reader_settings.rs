@@ -1,5 +1,6 @@
 //! `check` reports the settings that a deployed reader refuses.
 
+use axum::routing::get;
 use axum::{Json, Router};
 use serde_json::json;
 
@@ -142,5 +143,53 @@ async fn tail_warns_once_of_a_filter_that_would_drop_compressed_records() {
         let line = format!("tail --since trim_horizon --limit 2 --filter {filter}");
         let [records, notices] = Tool::of(&world).run(&line, 0).await;
         assert_eq!((records.lines().count(), notices.matches("would DROP").count()), (2, warnings));
+    }
+}
+
+#[tokio::test]
+async fn pause_warns_if_the_function_does_not_read_the_stream() {
+    let world = world(1).await;
+    world.kinesis.create_stream("clicks", 1).await;
+    let tool = for_stack_with(&world, "LEASEHOLD_STREAMS", STREAM).await;
+    let [out, warning] = tool.run("--function reader pause clicks --wait", 0).await;
+    assert!(out.ends_with("No shard is held.\n"), "{out}");
+    assert!(warning.contains("pausing clicks does NOT stop the function"), "{warning}");
+
+    assert_eq!(tool.run("--function reader pause orders --wait", 0).await[1], "");
+    tool.ok("resume clicks").await;
+    assert_eq!(tool.run("pause clicks --wait", 0).await[1], "");
+}
+
+/// The warnings of `check` for a reader and its handler, whose timeouts are in seconds.
+async fn timeout_warnings(world: &World, [reader, handler]: [u32; 2], setting: &str) -> String {
+    let variables = json!({
+        "LEASEHOLD_STREAMS": STREAM, "LEASEHOLD_TABLE": TABLE, "LEASEHOLD_HANDLER": "lambda:worker",
+        "LEASEHOLD_TARGET_TIMEOUT_MS": setting,
+    });
+    let reader = json!({ "Timeout": reader, "Environment": { "Variables": variables } });
+    let lambda = Router::new()
+        .route("/2015-03-31/functions/reader/configuration", get(Json(reader)))
+        .fallback(Json(json!({ "Timeout": handler })));
+    let tool = Tool::of(world).with("AWS_ENDPOINT_URL_LAMBDA", serve(lambda).await);
+    let [_, warnings] = tool.run(CHECK, 0).await;
+    warnings
+}
+
+#[tokio::test]
+async fn check_approves_only_timeouts_that_fit_into_a_run() {
+    let world = world(1).await;
+    for (timeouts, setting, advice) in [
+        ([900, 900], "", "under half of the reader's 900 s: lower it"),
+        ([900, 900], "900000", "under half of the reader's 900 s: lower it"),
+        ([900, 450], "450000", "lower it, or raise the stack's Timeout"),
+        ([900, 30], "900000", "set it to 30000"),
+        ([1_800, 450], "", "set it to 450000"),
+    ] {
+        let warnings = timeout_warnings(&world, timeouts, setting).await;
+        assert!(warnings.contains(advice) && warnings.lines().count() == 1, "{warnings}");
+    }
+    for timeouts in [[900, 449], [1_800, 450]] {
+        let setting = (timeouts[1] * 1_000).to_string();
+        assert_eq!(timeout_warnings(&world, timeouts, &setting).await, "");
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod fan_out;
 pub(crate) mod record_age;
 pub(crate) mod settings;
 pub(crate) mod tables;
+pub(crate) mod timeouts;
 pub(crate) mod transactions;
 
 use std::error::Error;

@@ -1,0 +1,84 @@
+//! Compares a handler function's timeout with the reader's, and with `LEASEHOLD_TARGET_TIMEOUT_MS`. Pure.
+
+use std::time::Duration;
+
+/// The default and the maximum of the stack's `Timeout`.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(900);
+const MAX_TIMEOUT: Duration = Duration::from_secs(1_800);
+
+pub(crate) struct Timeouts {
+    /// Known only with `--function`.
+    pub(crate) reader: Option<Duration>,
+    pub(crate) handler: Duration,
+    /// `LEASEHOLD_TARGET_TIMEOUT_MS`
+    pub(crate) setting: Option<Duration>,
+}
+
+impl Timeouts {
+    /// The change to make next. A call starts only if the setting's time is left (§call-fits-the-run), so a setting
+    /// that is too long must be neither advised nor approved.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let limit = self.reader.unwrap_or(DEFAULT_TIMEOUT) / 2;
+        let half = match self.reader {
+            Some(reader) => format!("half of the reader's {} s", reader.as_secs()),
+            None => format!(
+                "half of the reader's Timeout ({} s by default; --function reads the real one)",
+                DEFAULT_TIMEOUT.as_secs()
+            ),
+        };
+        let handler = self.handler.as_secs();
+        if self.handler >= limit {
+            let can_raise = self.handler < MAX_TIMEOUT / 2;
+            let remedy = match can_raise {
+                true => "lower it, or raise the stack's Timeout".to_owned(),
+                false => format!(
+                    "lower it, because the stack's Timeout cannot exceed {} s",
+                    MAX_TIMEOUT.as_secs()
+                ),
+            };
+            return Some(format!(
+                "the handler's timeout is {handler} s, but must be under {half}: {remedy}, and then repeat this check"
+            ));
+        }
+
+        let overlap = "so a record can be in two calls at once after a hand-over";
+        let problem = match self.setting {
+            Some(setting) if setting >= limit => {
+                format!(
+                    "{} ms, which is not under {half}, so records may wait",
+                    setting.as_millis()
+                )
+            }
+            Some(setting) if setting >= self.handler => return None,
+            Some(setting) => format!("only {} ms, {overlap}", setting.as_millis()),
+            None => format!("not set, {overlap}"),
+        };
+        Some(format!(
+            "the handler's timeout is {handler} s, but LEASEHOLD_TARGET_TIMEOUT_MS is {problem}: set it to {} (the \
+             stack's TargetTimeoutMs)",
+            self.handler.as_millis()
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warning(reader: Option<u64>, handler: u64) -> String {
+        let reader = reader.map(Duration::from_secs);
+        Timeouts { reader, handler: Duration::from_secs(handler), setting: None }.warning().unwrap()
+    }
+
+    #[test]
+    fn higher_timeout_is_advised_only_if_it_can_suffice() {
+        assert!(warning(Some(900), 899).contains("raise the stack's Timeout"));
+        assert!(!warning(Some(900), 900).contains("raise"));
+    }
+
+    #[test]
+    fn unknown_reader_is_said_to_have_the_default_timeout() {
+        assert!(warning(None, 450).contains("900 s by default; --function reads the real one"));
+        assert!(warning(None, 449).contains("set it to 449000"));
+    }
+}
