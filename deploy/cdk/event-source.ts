@@ -25,7 +25,10 @@ export interface LeaseholdEventSourceProps extends KinesisEventSourceProps {
   readonly handlerTimeout?: Duration;
   /** The topic that the alarms notify. It gets no OK notices unless `reader.notifyOnRecovery` is true. */
   readonly alarmTopic?: ITopic;
-  /** An existing lease table in this account and region. By default, a new one. */
+  /**
+   * An existing lease table in this account and region. By default, a new one. If another stack reads the same stream
+   * with this table, give each its own namespace.
+   */
   readonly leaseTable?: ITable;
   /** Up to five tables in this account and region, to which the function returns writes that are applied exactly once. */
   readonly transactionTables?: ITable[];

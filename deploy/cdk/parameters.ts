@@ -145,7 +145,8 @@ export interface LeaseholdParameters {
   readonly kmsKeyArn?: string;
   /**
    * Name of a lease table that is there already, in this account and region, to go on where its positions are:
-   * that of a stack which was deleted, say. Leave it empty for a new table.
+   * that of a stack which was deleted, say. Leave it empty for a new table. If another stack reads the same stream
+   * with this table, give each its own namespace.
    */
   readonly existingLeaseTable?: string;
   /**

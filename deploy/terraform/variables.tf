@@ -306,7 +306,7 @@ variable "kms_key_arn" {
 }
 
 variable "existing_lease_table" {
-  description = "Name of a lease table that is there already, in this account and region, to go on where its positions are: that of a stack which was deleted, say. Leave it empty for a new table."
+  description = "Name of a lease table that is there already, in this account and region, to go on where its positions are: that of a stack which was deleted, say. Leave it empty for a new table. If another stack reads the same stream with this table, give each its own namespace."
   type        = string
   nullable    = false
   default     = ""

@@ -19,6 +19,7 @@ async fn duplicate_subscription_is_rejected_before_reading() {
         let broker = scene.noting(Position::Latest).subscribe(second, scene.notes.handler());
         let error = broker.run(scene.once()).await.unwrap_err();
         assert!(matches!(error, Error::DuplicateSubscription(_)), "{error}");
+        assert!(error.to_string().ends_with("its own table or namespace"), "{error}");
         assert!(error.to_string().contains(STREAM));
     }
     assert!(scene.stream.calls().is_empty());

@@ -57,6 +57,24 @@ class Runbook(unittest.TestCase):
         steps = section("repairs.md", "Wrong totals")
         self.assertRegex(steps, r"first `eventID` that the \*\*bad\*\* release got.*`--at`")
 
+    def test_a_run_with_checkpoints_appends_to_its_output(self):
+        """The second run continues at the checkpoints, so `>` would erase the only copy of the first one's records."""
+        [redirection] = re.findall(r"leasehold run .*--table .* (>+) records\.jsonl", read("docs/reference/tool.md"))
+        self.assertEqual(redirection, ">>")
+
+    def test_each_description_of_an_existing_lease_table_asks_for_a_namespace(self):
+        for name in (
+            "template.yaml",
+            "examples/rust-handler/template/template.yaml",
+            "deploy/terraform/variables.tf",
+            "deploy/cdk/parameters.ts",
+            "deploy/cdk/event-source.ts",
+            "docs/settings.md",
+        ):
+            words = re.sub(r"[\s*`]+", " ", read(name)).lower()
+            sentence = "if another stack reads the same stream with this table, give each its own namespace."
+            self.assertTrue(sentence in words, name)
+
     def test_each_receive_is_a_long_poll(self):
         """A short poll may miss a lone message."""
         commands = re.findall(r"aws sqs receive-message .+", "\n".join(printed.pages().values()))

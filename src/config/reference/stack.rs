@@ -24,7 +24,8 @@ const MEANINGS: &[(&str, &str)] = &[
     ("KmsKeyArn", "The customer managed keys of the streams and tables."),
     (
         "ExistingLeaseTable",
-        "[A lease table to use](deploy.md#keep-or-share-the-table) in place of a new one. Sets `LEASEHOLD_TABLE`.",
+        "[A lease table to use](deploy.md#keep-or-share-the-table) in place of a new one. Sets `LEASEHOLD_TABLE`. \
+         If another stack reads the same stream with this table, give each its own `Namespace`.",
     ),
     ("DeletionProtection", "Protects the stack's lease table."),
     (
