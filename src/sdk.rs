@@ -53,6 +53,13 @@ pub fn http_client() -> SharedHttpClient {
     crate::aws::http_client(Arc::new(SystemClock))
 }
 
+/// [`http_client`] on a test's clock, so that a stalled machine does not make it replace connections.
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub fn http_client_with_clock(clock: crate::time::SharedClock) -> SharedHttpClient {
+    crate::aws::http_client(clock)
+}
+
 /// [`http_client`] with TCP keep-alive, for calls that may be answered after many minutes, such as Lambda
 /// invocations. NAT gateways and VPC endpoints drop a connection that is silent for that long.
 pub fn http_client_for_long_calls() -> SharedHttpClient {

@@ -39,9 +39,9 @@ fn is_own_process(test: &str) -> bool {
 
 /// Reads with `handler` until `done` resolves.
 async fn read<T>(server: &Server, handler: impl Handler, done: impl Future<Output = T>) -> T {
-    let config = server.config().http_client(sdk::http_client());
     // The system's clock would outrun a paced one, as if the process had been frozen.
     let clock = TestClock::starting_at(Timestamp::from_secs(1_800_000_000));
+    let config = server.config().http_client(sdk::http_client_with_clock(clock.clone()));
     let store = MemoryLeaseStore::with_clock(clock.clone());
     let broker = Broker::new(sdk::kinesis::Client::from_conf(config.build()), store).clock(clock);
     let subscription =
