@@ -100,7 +100,7 @@ const SETTINGS: &[SettingDoc] = &[
         "a [time](#times)",
         Unset,
         "Where reading ends: see [Replay a period](#replay-a-period). The run then ends with the reason \
-         `finished`, a minute later if arrival times are out of order. Refused with transactions.",
+         `finished`, a minute later if arrival times are out of order. It must be after `StartAt`. Refused with transactions.",
     ),
     text(
         "ON_GAP",

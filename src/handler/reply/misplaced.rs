@@ -17,17 +17,18 @@ pub(super) fn names_a_failure(reply: &[u8], sent: &[Record]) -> bool {
     let mut rest = text.as_str();
     while let Some((before, after)) = rest.split_once('[') {
         rest = after;
-        // A single typing mistake leaves one half of the key intact. The less the key resembles Lambda's, the more the
-        // entries must, because a handler may also list its own failures or results.
-        let required_word = match last_key(before) {
-            Some(key) if key.contains("batchitem") => "",
-            Some(key) if key.contains("fail") => "identifier",
-            None if after.trim_start().starts_with('{') => "itemidentifier",
+        // A single typing mistake leaves one half of the key intact. Such a list may also be the handler's own, and a
+        // backfill's sequence numbers are as common as 1, 2 and 3, so its entries must then look like Lambda's.
+        let halves = last_key(before).map(|key| (key.contains("batchitem"), key.contains("fail")));
+        let is_whole_key = match halves {
+            Some((true, true)) => true,
+            Some((true, false) | (false, true)) => false,
+            None if after.trim_start().starts_with('{') => false,
             _ => continue,
         };
         let (list, after_list) = after.split_at(list_length(after));
         let names_record = list.split(|c: char| !c.is_ascii_digit()).any(is_known);
-        if names_record && list.contains(required_word) {
+        if names_record && (is_whole_key || list.contains("itemidentifier")) {
             return true;
         }
         rest = after_list;
@@ -73,7 +74,7 @@ mod tests {
             r#"{"body":{"batchItemFailures":[{"itemIdentifier":"0042"}]}}"#,
             r#"{"BatchItemFailures":[{"ItemIdentifier":"42"}]}"#,
             r#"{"batch_item_failures":[{"item_identifier":"42"}]}"#,
-            r#"{"batchItemFaliures":[{"id":"shardId-0:42"}]}"#,
+            r#"{"batchItemFaliures":[{"itemIdentifier":"shardId-0:42"}]}"#,
             r#"{"bacthItemFailures":[{"why":"no tags[0]","itemIdentifier":42}]}"#,
             r#"{"done":["41"],"failures":[{"itemIdentifier":"42"}]}"#,
             r#"[{"itemIdentifier":"42"}]"#,
@@ -93,6 +94,8 @@ mod tests {
             r#"{"failed":[{"sequence":"42","savedIn":"errors"}]}"#,
             r#"{"batchItemFailure":[{"itemIdentifier":"420"}]}"#,
             r#"{"Item":{"failed":{"L":[{"M":{"itemIdentifier":{"S":"42"}}}]}}}"#,
+            r#"{"batchItemSuccesses":["42"],"batch_items":[{"quantity":41}]}"#,
+            r#"{"failed":[{"identifier":"order-42"}]}"#,
             r#"[{"identifier":"42"}]"#,
             "[handled itemIdentifier 42]\n",
         ] {
