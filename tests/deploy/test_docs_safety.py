@@ -33,6 +33,24 @@ class Copied(unittest.TestCase):
             self.assertEqual([setting for setting in settings if setting not in example], [], folder)
             self.assertIn("(../../docs/production.md)", page)
 
+    def test_a_run_with_checkpoints_appends_to_its_output(self):
+        """The second run continues at the checkpoints, so `>` would erase the only copy of the first one's records."""
+        [redirection] = re.findall(r"leasehold run .*--table .* (>+) records\.jsonl", read("docs/reference/tool.md"))
+        self.assertEqual(redirection, ">>")
+
+    def test_each_description_of_an_existing_lease_table_asks_for_a_namespace(self):
+        for name in (
+            "template.yaml",
+            "examples/rust-handler/template/template.yaml",
+            "deploy/terraform/variables.tf",
+            "deploy/cdk/parameters.ts",
+            "deploy/cdk/event-source.ts",
+            "docs/settings.md",
+        ):
+            words = re.sub(r"[\s*]+", " ", read(name)).replace("`", "").lower()
+            sentence = "if another stack reads the same stream with this table, give each its own namespace."
+            self.assertTrue(sentence in words, name)
+
     def test_a_page_creates_the_stream_that_it_deploys_unless_that_is_the_users_own(self):
         deployed = {
             (page, stream)
@@ -56,24 +74,6 @@ class Runbook(unittest.TestCase):
         """The good release's last batch may not have been committed."""
         steps = section("repairs.md", "Wrong totals")
         self.assertRegex(steps, r"first `eventID` that the \*\*bad\*\* release got.*`--at`")
-
-    def test_a_run_with_checkpoints_appends_to_its_output(self):
-        """The second run continues at the checkpoints, so `>` would erase the only copy of the first one's records."""
-        [redirection] = re.findall(r"leasehold run .*--table .* (>+) records\.jsonl", read("docs/reference/tool.md"))
-        self.assertEqual(redirection, ">>")
-
-    def test_each_description_of_an_existing_lease_table_asks_for_a_namespace(self):
-        for name in (
-            "template.yaml",
-            "examples/rust-handler/template/template.yaml",
-            "deploy/terraform/variables.tf",
-            "deploy/cdk/parameters.ts",
-            "deploy/cdk/event-source.ts",
-            "docs/settings.md",
-        ):
-            words = re.sub(r"[\s*`]+", " ", read(name)).lower()
-            sentence = "if another stack reads the same stream with this table, give each its own namespace."
-            self.assertTrue(sentence in words, name)
 
     def test_each_receive_is_a_long_poll(self):
         """A short poll may miss a lone message."""
