@@ -19,6 +19,12 @@ impl Filter {
         let named = METADATA.iter().filter(|(_, field)| impossible.contains(&field));
         named.map(|(name, field)| warning(name, *field)).collect()
     }
+
+    /// [`Self::warnings`], and those about the images that a stream of this view type lacks.
+    #[cfg(feature = "cli")]
+    pub(crate) fn all_warnings(&self, view_type: &str) -> Vec<String> {
+        [self.warnings(), self.view_type_warnings(view_type)].concat()
+    }
 }
 
 impl Metadata {

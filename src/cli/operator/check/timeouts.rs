@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The default and the maximum of the stack's `Timeout`.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(900);
+const DEFAULT_TIMEOUT: Duration = crate::time::SCHEDULED;
 const MAX_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 pub(crate) struct Timeouts {
