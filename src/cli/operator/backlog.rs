@@ -19,9 +19,14 @@ impl Survey {
     /// The time at which a shard without a checkpoint starts; 0 is its oldest record. If no row says so, this is the
     /// earliest that any `LEASEHOLD_START_AT` could make it.
     pub(super) fn start_of(&self, shard: &str) -> Timestamp {
-        let own = self.row(shard).and_then(|row| row.start_at.or(row.since));
+        let own = self.own_start(shard);
         let since = |parent| self.row(parent).and_then(|row| row.since).unwrap_or_default();
         own.or_else(|| self.shards.get(shard)?.parents().map(since).min()).unwrap_or_default()
+    }
+
+    /// The start time that the shard's own row stores.
+    pub(super) fn own_start(&self, shard: &str) -> Option<Timestamp> {
+        self.row(shard).and_then(|row| row.start_at.or(row.since))
     }
 
     /// A time after the shard's position before which no record waits, if the shard has been idle for long.

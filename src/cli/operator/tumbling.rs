@@ -9,7 +9,8 @@ use super::survey::Survey;
 use super::{StreamContext, ToolError};
 use crate::lease::extras::{ExtraChange, FullRow};
 use crate::lease::tumbling::{RowWindow, StoredWindow};
-use crate::lease::{Change, Condition, Edit, Update, rows};
+use crate::lease::{Change, Condition, Edit, Row, Update, rows};
+use crate::lineage::Rows;
 use crate::time::Timestamp;
 
 /// The command that has planned some moves.
@@ -60,6 +61,15 @@ impl Survey {
         self.window(shard).filter(|window| window.open.is_some()).map(|window| window.start)
     }
 
+    /// The time before which the shard's windows have no records, because reading began then. It is 0 if the row does not
+    /// show that. A parent's start does not count: a reset may have moved the shard to a record before it.
+    pub(super) fn read_since(&self, shard: &str) -> Timestamp {
+        let start = self.profile.arrival_at(self.own_start(shard).unwrap_or_default());
+        // A manual edit can move the checkpoint back, and leave the start in the row.
+        let passed_at = self.row(shard).and_then(Row::passed_at);
+        if passed_at.is_some_and(|at| at < start) { Timestamp::default() } else { start }
+    }
+
     /// The start of the window that the next record of a shard belongs to, if it `arrived` then. `length` is zero if it
     /// is unknown.
     pub(crate) fn next_window(
@@ -79,7 +89,7 @@ impl Survey {
     pub(crate) fn lost_window(&self, moves: &[Move]) -> Option<Timestamp> {
         let lost = |planned: &Move| {
             self.open_window(&planned.shard).filter(|start| match planned.to {
-                Place::From(time) => time > *start,
+                Place::From(time) => time > self.read_since(&planned.shard).max(*start),
                 Place::After(_, at) => at.is_none_or(|at| at >= *start),
                 Place::End { .. } => true,
             })

@@ -1,17 +1,18 @@
 //! The tool with tumbling windows. `reset`, `skip` and `clean` are tested in `src/operator`.
 
 use aws_sdk_dynamodb::types::AttributeValue;
+use leasehold::time::Timestamp;
+use serde_json::json;
 
 use super::*;
-use crate::processes::put;
+use crate::processes::{number, put};
 
 const WINDOW: &str = "LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS";
 
-#[tokio::test]
-async fn commands_account_for_tumbling_windows() {
-    let world = world(1).await;
-    let tool = Tool::of(&world).with(WINDOW, 900).with("LEASEHOLD_POLL_MS", 200);
-    put(&world, b"one").await;
+/// Leaves a window with one record open. Returns a tool with the reader's settings.
+async fn open_a_window(world: &World) -> Tool {
+    let tool = Tool::of(world).with(WINDOW, 900).with("LEASEHOLD_POLL_MS", 200);
+    put(world, b"one").await;
     let mut run = tool.command("run --start-at trim_horizon --no-follow --");
     run.args(["sh", "-c", r#"cat; echo '{"state": {"seen": 1}}'"#]);
     let output = wait::output(run).await;
@@ -19,7 +20,45 @@ async fn commands_account_for_tumbling_windows() {
     assert!(
         String::from_utf8(output.stdout).unwrap().contains(r#""isFinalInvokeForWindow":false"#)
     );
+    tool
+}
 
+#[tokio::test]
+async fn rewind_only_names_the_window_for_which_a_shard_stays() {
+    let world = world(1).await;
+    let tool = open_a_window(&world).await;
+    let rows = world.dynamo.rows(TABLE).await;
+    let window = rows[&format!("orders:{SHARD}")]["window"].as_m().unwrap();
+    let start = Timestamp::from_millis(number(window, "start").unwrap());
+
+    let [json, plan] = tool.run("reset --to latest --rewind-only --apply --json", 0).await;
+    assert!(plan.contains(&format!("or an open window from {start}\n")), "{plan}");
+    assert!(!plan.contains("DISCARDS"), "{plan}");
+    let outcome: Value = serde_json::from_str(&json).unwrap();
+    assert_eq!((&outcome["applied"], &outcome["unmoved"]), (&json!(false), &json!([SHARD])));
+    assert_eq!(world.dynamo.rows(TABLE).await, rows);
+}
+
+#[tokio::test]
+async fn warnings_allow_for_results_that_are_deleted_already() {
+    let world = world(1).await;
+    let tool = open_a_window(&world).await;
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("positions.json").display().to_string();
+    let [_, warnings] = tool.run("reset --to trim_horizon", 0).await;
+    assert!(warnings.contains("unless you have deleted them during this pause"), "{warnings}");
+
+    tool.ok("reset --to latest --apply").await;
+    tool.ok(&format!("positions --output {file}")).await;
+    tool.ok("reset --to trim_horizon --apply").await;
+    let [_, warnings] = tool.run(&format!("reset --restore {file}"), 0).await;
+    assert!(warnings.contains("has begun, or you have deleted results for it"), "{warnings}");
+}
+
+#[tokio::test]
+async fn commands_account_for_tumbling_windows() {
+    let world = world(1).await;
+    let tool = open_a_window(&world).await;
     let key = format!("orders:{SHARD}");
     let mut row = world.dynamo.rows(TABLE).await.remove(&key).unwrap();
     let checkpoint = row["checkpoint"].as_s().unwrap().clone();

@@ -7,6 +7,7 @@
 
 mod documents;
 mod lanes;
+mod positions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

@@ -21,12 +21,12 @@ impl Site {
         }
     }
 
-    async fn save(&self) -> Snapshot {
+    pub(super) async fn save(&self) -> Snapshot {
         Snapshot::of(&self.survey().await).unwrap()
     }
 
     /// For how many whole hours a restore would lack records.
-    async fn hours_expired(&self, saved: &Snapshot) -> Option<u64> {
+    pub(super) async fn hours_expired(&self, saved: &Snapshot) -> Option<u64> {
         let survey = self.survey().await;
         let target = ResetTarget::Saved(saved);
         let request = ResetRequest { context: &self.context, target, shards: &[] };

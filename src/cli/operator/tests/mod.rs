@@ -12,6 +12,7 @@ mod lanes;
 mod live;
 mod neglected_queue;
 mod new_settings;
+mod open_windows;
 mod outages;
 mod owed;
 mod pending;

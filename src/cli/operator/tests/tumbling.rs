@@ -14,12 +14,16 @@ use crate::lease::blocked::BlockedBy;
 use crate::lease::tumbling::RowWindow;
 
 /// The end of the window of 15 minutes in which a [`Site`] starts.
-const FIRST_END: Timestamp = Timestamp::from_secs(1_700_000_100);
+pub(super) const FIRST_END: Timestamp = Timestamp::from_secs(1_700_000_100);
 
 impl Site {
     /// The results of a run with windows of 15 minutes, whose state is its letters and 2 KB. Its handler fails on `x`,
     /// and on the final call of a window with `f`.
-    async fn run_windows(&self, time: Duration) -> Vec<String> {
+    pub(super) async fn run_windows(&self, time: Duration) -> Vec<String> {
+        self.run_windows_from(Position::TrimHorizon, time).await
+    }
+
+    pub(super) async fn run_windows_from(&self, start: Position, time: Duration) -> Vec<String> {
         let results = Arc::new(Mutex::new(Vec::new()));
         let stored = results.clone();
         let handle = move |batch: Batch| {
@@ -33,7 +37,7 @@ impl Site {
             window.set_state(&format!("{letters:2000}"))
         };
         let subscription =
-            Subscription::new("orders").start_at(Position::TrimHorizon).batch_size(1);
+            Subscription::new(self.context.stream.clone()).start_at(start).batch_size(1);
         let broker =
             Broker::new(self.stream.clone(), TableLink::to(&self.table)).clock(self.clock.clone());
         let handler = move |batch| std::future::ready(handle(batch));

@@ -44,5 +44,11 @@ async fn deletion_warns_unless_the_bucket_is_versioned() {
 
     set_versioning("Enabled").await;
     let printed = site.delete_on_a_terminal(&start, "", 0).await;
-    assert_eq!(printed, "Deleted 1 of the objects of orders.\n");
+    let [deleted, next_step] = Vec::from_iter(printed.lines())[..] else { panic!("{printed}") };
+    assert_eq!(deleted, "Deleted 1 of the objects of orders.");
+    let reset = format!("`reset --to {start} --rewind-only --apply`");
+    assert!(next_step.contains(&reset) && next_step.contains("MISSING"), "{printed}");
+
+    let printed = site.delete_on_a_terminal(&start, "", 0).await;
+    assert_eq!(printed, "Deleted 0 of the objects of orders.\n");
 }
