@@ -156,6 +156,34 @@ async fn run_with_blocked_handlers_ends_and_names_their_shards() {
     assert_all_but_one_are_stuck(&scene, result, THREADS + 1).await;
 }
 
+#[seeded::test]
+async fn handler_that_leaves_its_loop_for_a_shutdown_loses_no_record() {
+    let _time = PacedClock::start().await;
+    let threads = threads(1);
+    let scene = Scene::new(1);
+    scene.put(&scene.shard(0), 0..100);
+    let stop = CancellationToken::new();
+    let shutdown = stop.clone();
+    let handler = move |batch: Batch| {
+        batch.done_to(35);
+        shutdown.cancel();
+        let began = std::time::Instant::now();
+        while !batch.cancelled().is_cancelled() {
+            assert!(began.elapsed() < TOO_LONG, "the token does not fire");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        std::future::ready(())
+    };
+    let broker = scene.broker().handlers_on(threads.handle().clone());
+    let broker = broker.subscribe(subscription(), handler);
+    let summary = timeout(TOO_LONG, broker.run(Run::until_stopped().stopped_by(stop))).await;
+    threads.shutdown_background();
+    assert_eq!(summary.expect("the run should end").unwrap().records, 35);
+
+    let next = scene.noting(Position::TrimHorizon).run(scene.once()).await;
+    assert_eq!(next.unwrap().records, 65);
+}
+
 /// §back-in-time: otherwise Lambda would report a timeout without its cause. The paused clock does
 /// not advance until the handler has been called.
 #[seeded::test]

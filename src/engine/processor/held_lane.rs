@@ -95,7 +95,7 @@ impl HeldLane {
     /// Builds the handler's batch. Its `deadline` is the planned one, and `ending` lets it see an earlier stop of the
     /// run.
     pub(super) fn batch_of(&self, records: Vec<Record>) -> Batch {
-        let HeldShard { context, stream, id, lease, .. } = &*self.shard;
+        let HeldShard { context, stream, id, .. } = &*self.shard;
         let batch = Batch::from(BatchParts {
             records,
             stream: context.stream.clone(),
@@ -104,8 +104,9 @@ impl HeldLane {
             invocation: context.invocation.clone(),
             behind_ms: self.behind_ms,
             deadline: context.cancel_at(),
-            // A child, so that a handler that cancels it stops nothing else.
-            cancelled: lease.token().child_token(),
+            // A child, so that a handler that cancels it stops nothing else. Its parent is `cancel_call`, so that a handler
+            // on another thread cannot see this token cancelled, and return, while that one is not.
+            cancelled: self.cancel_call.child_token(),
         });
         let fencing_token = self.shard.fencing_token;
         let is_transactional = self.is_transactional();
