@@ -17,6 +17,7 @@ mod invoke;
 mod login;
 mod logs;
 mod mfa;
+mod misplaced_failures;
 mod not_found;
 mod order;
 mod otel;

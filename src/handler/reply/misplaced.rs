@@ -6,6 +6,16 @@ use std::collections::HashSet;
 
 use crate::record::Record;
 
+/// How many bytes before and after a key [`names_a_failure_near`] searches.
+const REACH: usize = 64 << 10;
+
+/// Like [`names_a_failure`], but only around the first mention of `key`. A run does this for every call, and a reply
+/// that echoes its event can have megabytes.
+pub(super) fn names_a_failure_near(key: &str, reply: &[u8], sent: &[Record]) -> bool {
+    let at = memchr::memmem::find(reply, key.as_bytes()).unwrap_or(0);
+    names_a_failure(&reply[at.saturating_sub(REACH)..reply.len().min(at + REACH)], sent)
+}
+
 /// Whether a list in `reply` seems to report one of the records that were `sent` as failed.
 pub(super) fn names_a_failure(reply: &[u8], sent: &[Record]) -> bool {
     let text = String::from_utf8_lossy(reply).to_ascii_lowercase().replace('_', "");
