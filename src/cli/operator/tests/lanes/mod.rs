@@ -6,6 +6,7 @@ mod documents;
 mod failures;
 mod finished;
 mod model;
+mod new_start;
 mod parked;
 
 use std::num::NonZeroUsize;
