@@ -45,6 +45,12 @@ struct Script {
     /// The lag that those pages report.
     empty_behind_ms: Option<u64>,
     failure: Option<SourceErrorKind>,
+    /// A call with a lower limit than this gets an empty page.
+    least_limit: u32,
+    /// A call with a higher limit than this is cut short.
+    largest_limit: Option<u32>,
+    /// The limit of each call for records so far.
+    limits: Vec<u32>,
     /// A shard, and how many more requests for its iterator fail.
     unopenable: Option<(String, u32)>,
     /// A shard that listings omit.
@@ -93,6 +99,21 @@ impl TestSource {
         let mut script = lock(&self.script);
         script.empty_pages = pages;
         script.empty_behind_ms = behind_ms;
+    }
+
+    /// Answers a call whose limit is lower than this with an empty page.
+    pub(crate) fn hide_records_below(&self, limit: u32) {
+        lock(&self.script).least_limit = limit;
+    }
+
+    /// Cuts short a call whose limit is higher than this.
+    pub(crate) fn cut_short_above(&self, limit: u32) {
+        lock(&self.script).largest_limit = Some(limit);
+    }
+
+    /// The limit of each call for records so far.
+    pub(crate) fn limits(&self) -> Vec<u32> {
+        lock(&self.script).limits.clone()
     }
 
     /// Makes all calls fail with this kind of error, or succeed again.
@@ -163,6 +184,11 @@ impl KinesisApi for TestSource {
     ) -> Result<Page, SourceError> {
         self.check()?;
         assert!(limit <= self.profile.quota.page_records, "a limit of {limit} exceeds the quota");
+        lock(&self.script).limits.push(limit);
+        if lock(&self.script).largest_limit.is_some_and(|largest| limit > largest) {
+            return Err(SourceError::new(SourceErrorKind::Unavailable, "injected").cut_short());
+        }
+
         let (empty_pages, iterator) = iterator.split_once('|').unwrap();
         if let Some(left) = empty_pages.parse::<u32>().unwrap().checked_sub(1) {
             // A lag that is not 0 falls by a minute with each page.
@@ -174,6 +200,9 @@ impl KinesisApi for TestSource {
                 behind_ms,
                 ..Page::default()
             });
+        }
+        if limit < lock(&self.script).least_limit {
+            return Ok(Page { next: Some(format!("0|{iterator}")), ..Page::default() });
         }
         let page = self.stream.records(stream, iterator, limit).await?;
         let behind_ms = page.behind_ms.filter(|_| self.profile.tip == TipEvidence::Lag);

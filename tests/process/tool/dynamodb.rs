@@ -518,3 +518,20 @@ async fn check_names_the_key_of_an_encrypted_table() {
     let tool = tool.clone().with("LEASEHOLD_STREAMS", "dynamodb:orders");
     assert!(tool.ok("check").await.contains("the key arn:key in KmsKeyArn"));
 }
+
+#[tokio::test]
+async fn only_the_tool_asks_for_a_full_page_after_an_empty_one() {
+    let Orders { service, table, tool, .. } = &Orders::start().await;
+    table.idle(&table.open_shards()[0], 1);
+    table.put(order("a", 1));
+    let limits = || {
+        let calls = service.calls("GetRecords");
+        Vec::from_iter(calls.iter().map(|call| call.request["Limit"].as_u64().unwrap()))
+    };
+
+    assert_eq!(changed_items(tool).await.unwrap(), "a");
+    assert_eq!(limits()[..2], [1, 1]);
+    let of_reader = limits().len();
+    assert_eq!(tool.ok("tail --since trim_horizon --no-follow --json").await.lines().count(), 1);
+    assert_eq!(limits()[of_reader..][..2], [10, 1_000]);
+}

@@ -67,6 +67,36 @@ async fn empty_pages_hide_no_record_from_any_command() {
 }
 
 #[seeded::test]
+async fn table_that_hides_changes_from_a_small_limit_is_still_read() {
+    let source = TestSource::lagless();
+    source.hide_records_below(1_000);
+    source.put("abc");
+    let context = context(&source);
+    assert_eq!(between(&context, 1, 3).await.unwrap(), "abc");
+    assert_eq!(seek::record(&context, &id(0), &2.into()).await.unwrap().data, "b");
+}
+
+#[seeded::test]
+async fn only_a_tables_empty_page_raises_the_limit() {
+    for (source, limits) in [(TestSource::lagless(), [1, 1_000]), (TestSource::kinesis(), [1, 1])] {
+        source.start_with_empty_pages(1, Some(1));
+        source.put("a");
+        seek::record(&context(&source), &id(0), &1.into()).await.unwrap();
+        assert_eq!(source.limits(), limits);
+    }
+}
+
+#[seeded::test]
+async fn call_that_is_cut_short_halves_the_raised_limit() {
+    let source = TestSource::lagless();
+    source.start_with_empty_pages(1, None);
+    source.cut_short_above(250);
+    source.put("a");
+    seek::record(&context(&source), &id(0), &1.into()).await.unwrap();
+    assert_eq!(source.limits(), [1, 1_000, 500, 250]);
+}
+
+#[seeded::test]
 async fn a_range_includes_both_ends_over_any_number_of_pages() {
     let source = TestSource::kinesis();
     source.put(&"abcdefghij".repeat(30));
