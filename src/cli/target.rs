@@ -12,7 +12,7 @@ use super::session::Session;
 use crate::cli::operator::files::create_private;
 use crate::cli::operator::{Exit, ToolError};
 use crate::config::HandlerSetting;
-use crate::handler::{AnyHandler, JsonlOutput};
+use crate::handler::{AnyHandler, FunctionName, JsonlOutput};
 use crate::util::signals::Signals;
 
 /// Where the records go.
@@ -48,6 +48,14 @@ impl Target {
                 format!("jsonl:{}", path.display())
             }
             Self::Setting(..) => format!("no handler; --apply needs --handler or {PROGRAM}"),
+        }
+    }
+
+    /// The Lambda function that the handler invokes, if it does.
+    pub(super) fn function(&self) -> Option<FunctionName<'_>> {
+        match self {
+            Self::Setting(HandlerSetting::Lambda(name), _) => FunctionName::parse(name),
+            _ => None,
         }
     }
 

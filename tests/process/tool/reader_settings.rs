@@ -12,8 +12,13 @@ const CHECK: &str = "--function reader check";
 const MALFORMED: &str = r#"{"Filters":[{"Pattern":"{"data":{"a":[1]}}"}]}"#;
 
 async fn for_function(world: &World, variables: Value) -> Tool {
+    for_function_at(world, "arn:aws:lambda:us-east-1:123456789012:function:reader", variables).await
+}
+
+/// A tool for which any `--function` leads to this one.
+pub(super) async fn for_function_at(world: &World, arn: &str, variables: Value) -> Tool {
     let configuration = json!({
-        "FunctionArn": "arn:aws:lambda:us-east-1:123456789012:function:reader",
+        "FunctionArn": arn,
         "Environment": {"Variables": variables},
     });
     let lambda = Router::new().fallback(move || std::future::ready(Json(configuration.clone())));

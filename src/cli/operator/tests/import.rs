@@ -227,3 +227,14 @@ async fn a_kcl_counts_as_running_only_while_it_renews() {
         );
     }
 }
+
+#[seeded::test]
+async fn expired_checkpoint_says_that_later_records_may_be_gone() {
+    let site = Site::new(1);
+    let checkpoint = site.put(0, "a");
+    site.put(0, "b");
+    sleep(DAY + secs(60)).await;
+    let plan = site.plan(&[lease(&id(0), checkpoint.as_str(), &[])], None).await.unwrap();
+    let moves = plan.moves(&site.survey().await, false).unwrap();
+    assert_eq!(moves[0].notes, ["that record has expired, and later ones may have too"]);
+}

@@ -5,7 +5,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::*;
 
-const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function";
+pub(super) const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function";
 const DRY_RUN: &str = "redrive --include-mapping";
 const APPLY: &str = "leasehold redrive --include-mapping --apply";
 const EDIT: &str = "leasehold redrive --include-mapping --edit --apply";
@@ -201,7 +201,7 @@ async fn batch_that_arrives_during_the_edit_is_refused() {
 }
 
 /// Runs a `line` on a terminal, types `keys` at the question after `meanwhile`, and returns the exit code.
-async fn answer(
+pub(super) async fn answer(
     incident: &Incident,
     line: &str,
     keys: &str,

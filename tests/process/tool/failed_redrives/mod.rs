@@ -12,6 +12,7 @@ mod files;
 mod limits;
 mod mappings;
 mod neglected;
+mod other_handler;
 mod overlaps;
 mod paused;
 mod programs;

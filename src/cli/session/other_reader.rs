@@ -1,0 +1,47 @@
+//! Notices that a command works on rows which are not, or not only, those of `--function`.
+
+use super::variables::STREAMS;
+use super::{NAMESPACE, Session, TABLE};
+use crate::cli::operator::StreamContext;
+use crate::cli::operator::survey::Survey;
+use crate::cli::output::text::{count, warn};
+use crate::config::value::streams;
+
+impl Session {
+    /// The streams that `--function` reads, if this one is not among them.
+    pub(in crate::cli) fn other_streams_of_function(
+        &self,
+        context: &StreamContext,
+    ) -> Option<&str> {
+        let configured = self.variables.get(STREAMS)?;
+        let is_read = streams(configured).ok()?.iter().any(|it| it.may_be(&context.stream));
+        (self.is_of_function && !is_read).then_some(configured)
+    }
+
+    /// Warns if another function shares the rows of `--function`, and so takes records that this one never gets.
+    pub(in crate::cli) fn warn_of_other_function(&self, context: &StreamContext, survey: &Survey) {
+        let Some(arn) = &self.reader_arn else { return };
+        let held = survey.held_by_other_functions(arn);
+        // A new namespace is the remedy, but restarts a reader. Only the manual says how to do that safely.
+        if held > 0 && self.has_rows_of_function(context) {
+            warn(format!(
+                "ANOTHER function holds {} of {}, so the two readers divide the records: if their handlers differ, \
+                 each LACKS some (see \"Keep or share the table\" in docs/deploy.md)",
+                count(held, "shard"),
+                context.stream_key()
+            ));
+        }
+    }
+
+    /// Whether no option has led away from the function's own rows.
+    fn has_rows_of_function(&self, context: &StreamContext) -> bool {
+        let variable = |name| self.variables.get(name).map_or("", |value| value.trim());
+        // Only the options say where the rows are of a reader that is configured in code.
+        if variable(TABLE).is_empty() {
+            return true;
+        }
+        variable(TABLE) == self.lease_table
+            && variable(NAMESPACE) == context.namespace.as_deref().unwrap_or_default()
+            && self.other_streams_of_function(context).is_none()
+    }
+}
