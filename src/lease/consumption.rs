@@ -1,7 +1,7 @@
 //! `consumption`: the entry in a stream's row that says how the stream is consumed (§row-shows-consumption).
 //!
-//! Any writer of the table can change it, and older releases leave it stale. It therefore supplies only warnings and
-//! the aggregate mode, never a handler or a table to write.
+//! Any writer of the table can change it, and older releases leave it stale. It therefore supplies only warnings, the
+//! aggregate mode and whether windows are off, never a handler or a table to write.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -106,13 +106,18 @@ impl Survey {
         by: MovedBy,
     ) -> Option<String> {
         let is_on = !length.is_zero() || self.shards.keys().any(|id| self.window(id).is_some());
-        if !is_on {
+        if !(is_on && moves.iter().any(|planned| planned.splits_window(length))) {
             return None;
         }
-        let splitting = moves.iter().filter(|planned| planned.splits_window(length));
+        // A reset's advice replaces all of its moves, so it must not pass one that is at an earlier window's start.
+        let must_be_covered = |planned: &&Move| match (by, &planned.to) {
+            (MovedBy::Reset, to @ Place::From(_)) => *to != Place::HORIZON,
+            _ => planned.splits_window(length),
+        };
+        let covered = moves.iter().filter(must_be_covered);
         // An unknown start sorts first, so a time is advised only if it suits every shard.
         let earliest_start =
-            splitting.map(|planned| window_start(planned.to.time()?, length)).min()?;
+            covered.map(|planned| window_start(planned.to.time()?, length)).min()?;
         let remedy = match earliest_start {
             Some(start) => format!("to compute it in full, {}", by.advice_to_start_at(start)),
             None => {

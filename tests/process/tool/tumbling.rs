@@ -40,6 +40,20 @@ async fn rewind_only_names_the_window_for_which_a_shard_stays() {
 }
 
 #[tokio::test]
+async fn positions_name_an_open_window_only_while_windows_are_on() {
+    let world = world(1).await;
+    let with_windows = open_a_window(&world).await;
+    let without_setting = Tool::of(&world);
+    let names_window = async |tool: &Tool| tool.ok("positions").await.contains("open_window");
+    assert!(names_window(&without_setting).await);
+
+    // The shard is quiet, so its row keeps the window.
+    without_setting.ok("run --no-follow -- cat").await;
+    assert!(!names_window(&without_setting).await);
+    assert!(names_window(&with_windows).await, "the variable wins");
+}
+
+#[tokio::test]
 async fn warnings_allow_for_results_that_are_deleted_already() {
     let world = world(1).await;
     let tool = open_a_window(&world).await;

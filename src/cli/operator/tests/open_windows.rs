@@ -7,6 +7,7 @@ use super::tumbling::FIRST_END;
 use super::*;
 use crate::cli::operator::effect;
 use crate::cli::operator::snapshot::Snapshot;
+use crate::cli::operator::tumbling::MovedBy;
 use crate::record::Aggregate;
 
 const SOURCES: [&str; 2] = ["orders", "dynamodb:orders"];
@@ -113,27 +114,37 @@ async fn restore_after_a_split_computes_the_parents_window() {
 }
 
 #[seeded::test]
-async fn file_has_no_new_field_without_a_window_to_finish() {
-    for turns_windows_off in [false, true] {
-        let site = Site::new(1);
-        site.put(0, "a");
-        if turns_windows_off {
-            site.run_windows(BRIEFLY).await;
-            site.run(Position::TrimHorizon).await;
-            assert!(site.survey().await.open_window(&id(0)).is_some(), "a quiet row keeps it");
-        } else {
-            assert_eq!(site.run_windows(PAST_THE_WINDOW).await, ["a"]);
-        }
+async fn file_has_no_new_field_once_the_window_has_ended() {
+    let site = Site::new(1);
+    site.put(0, "a");
+    assert_eq!(site.run_windows(PAST_THE_WINDOW).await, ["a"]);
 
-        let file = site.saved_json().await;
-        let fields = file["shards"][id(0)].as_object().unwrap().keys();
-        assert_eq!(
-            BTreeSet::from_iter(fields.map(String::as_str)),
-            ["checkpoint", "checkpoint_at", "idle_until", "partial", "start_at"].into()
-        );
-        site.restore(file).await;
-        assert_eq!(site.run(Position::TrimHorizon).await, "");
-    }
+    let file = site.saved_json().await;
+    let fields = file["shards"][id(0)].as_object().unwrap().keys();
+    assert_eq!(
+        BTreeSet::from_iter(fields.map(String::as_str)),
+        ["checkpoint", "checkpoint_at", "idle_until", "partial", "start_at"].into()
+    );
+    site.restore(file).await;
+    assert!(site.run_windows(PAST_THE_WINDOW).await.is_empty());
+}
+
+#[seeded::test]
+async fn advised_time_does_not_pass_a_restored_window() {
+    let site = Site::new(2);
+    site.put(0, "f");
+    site.wait_until(FIRST_END + secs(5)).await;
+    site.put(1, "a");
+    assert_eq!(
+        site.run_windows(PAST_THE_WINDOW).await,
+        ["a"],
+        "the first shard's final call fails"
+    );
+
+    let survey = site.survey().await;
+    let moves = site.save().await.moves(&survey).unwrap();
+    let warning = survey.split_window_warning(&moves, WINDOW, MovedBy::Reset).unwrap();
+    assert!(warning.contains(&format!("`--to {}`", FIRST_END - WINDOW)), "{warning}");
 }
 
 #[seeded::test]

@@ -9,7 +9,7 @@ pub(super) const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:functio
 const DRY_RUN: &str = "redrive --include-mapping";
 const APPLY: &str = "leasehold redrive --include-mapping --apply";
 const EDIT: &str = "leasehold redrive --include-mapping --edit --apply";
-const EDITOR_OPENS: &str = "Waiting for the editor";
+pub(super) const EDITOR_OPENS: &str = "Waiting for the editor";
 const WARNING: &str = "DELIVERS them";
 
 /// Each function's mapping has given up one record, whose number is its batch's id. The handler is `worker`.

@@ -1,6 +1,6 @@
 //! A file of one reader that is redriven to another reader's handler, which is `worker` (§redrive-own-records).
 
-use super::mappings::{FUNCTION, answer};
+use super::mappings::{EDITOR_OPENS, FUNCTION, answer};
 use super::*;
 
 const WARNING: &str = "the second gets them TWICE";
@@ -23,6 +23,15 @@ async fn warning_names_both_handlers() {
         assert!(printed.contains(&both) && printed.contains(WARNING), "{printed}");
     }
     assert_eq!(incident.applied().await, [1]);
+}
+
+#[tokio::test]
+async fn warning_comes_once_before_the_editor_opens() {
+    let incident = failure_in(Some("billing")).await.editing_with("s/: 1$/: 10/");
+    incident.run(&format!("leasehold redrive {FILE} --edit --apply"), 0).await;
+    let printed = incident.printed();
+    let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
+    assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");
 }
 
 #[tokio::test]
