@@ -238,7 +238,7 @@ async fn cut_can_swap_two_records_of_a_key() {
 async fn rollback_of_an_unused_reader_keeps_the_cuts_time() {
     assert_says(
         "guides/leaving",
-        "If the reader has counted nothing, keep T, and create a new mapping:",
+        "If the reader has counted nothing, keep T, and create a new mapping, or a KCL application with a new name and lease table:",
     );
     let inwards = Cut::inwards(Source::Kinesis);
     let site = Site::new(Source::Kinesis, with_splits());
