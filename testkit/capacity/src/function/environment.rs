@@ -7,7 +7,7 @@ pub type Variables = BTreeMap<String, String>;
 /// Variables without a default; each trial sets them.
 const REQUIRED: [&str; 3] = ["LEASEHOLD_STREAMS", "LEASEHOLD_TABLE", "LEASEHOLD_HANDLER"];
 
-/// The defaults of template.yaml from 68e837c to 56960a29. For d731349, `--baseline-env` must remove
+/// The defaults of template.yaml from 68e837c to 090edc29. For d731349, `--baseline-env` must remove
 /// `LEASEHOLD_MAX_RUNS` and `MALLOC_TRIM_THRESHOLD_`, and set `MALLOC_MMAP_THRESHOLD_` to 131072.
 pub fn baseline() -> Variables {
     let variables = [
