@@ -12,6 +12,7 @@ mod first_use;
 mod function;
 mod haproxy;
 mod history;
+mod ignored_state;
 mod invalid_rows;
 mod invoke;
 mod login;
