@@ -14,6 +14,7 @@ mod mappings;
 mod neglected;
 mod other_handler;
 mod overlaps;
+mod parked_keys;
 mod paused;
 mod programs;
 mod replies;

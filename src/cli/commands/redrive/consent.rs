@@ -1,0 +1,82 @@
+//! Warnings of what the options of `redrive --apply` risk, after which a terminal is asked. With a queue or a bucket,
+//! they come before any batch is collected, because a question that is left open would hide a queue's messages.
+
+use super::RedriveArguments;
+use crate::cli::operator::ToolError;
+use crate::cli::operator::redrive::{HandlingSettings, RedriveSource, Unconfirmed, Worklist};
+use crate::cli::operator::survey::Survey;
+use crate::cli::output::text::{confirm, warn};
+use crate::cli::overwrites;
+use crate::cli::target::Target;
+use crate::config::HandlerSetting;
+
+/// Warns if the redrive could lose writes or count records twice.
+pub(super) fn confirm_losses(
+    from: &RedriveSource,
+    arguments: &RedriveArguments,
+    target: &Target,
+    has_receipts: bool,
+) -> Result<(), ToolError> {
+    let is_deleted = matches!(from, RedriveSource::Destination(_));
+    let warning = match (target.file(), arguments.unconfirmed.into()) {
+        (Some(file), _) if has_receipts && is_deleted => format!(
+            "this DELETES the batches from {from} and commits none of their writes, because jsonl: only copies them \
+             to {file:?}; --export copies them and deletes nothing"
+        ),
+        (Some(_), _) | (None, Unconfirmed::Keep) => return Ok(()),
+        (None, Unconfirmed::Delete) => {
+            "this DELETES the records in doubt, which a dry run lists, without applying them: if no run has handled \
+             them, their writes are lost"
+                .to_owned()
+        }
+        (None, Unconfirmed::Apply) => {
+            "this APPLIES the records in doubt, which a dry run lists: if a run has handled them, they count twice"
+                .to_owned()
+        }
+    };
+    warn_and_ask(warning, arguments)
+}
+
+/// Warns if the options may leave a parked key's earlier batch behind. Any shard's parked keys count, because a key's
+/// records move to another shard in a reshard.
+pub(super) fn confirm_selection(
+    survey: &Survey,
+    arguments: &RedriveArguments,
+) -> Result<(), ToolError> {
+    if arguments.selects_all() || !survey.has_parked_keys() {
+        return Ok(());
+    }
+    warn_and_ask(overwrites::selection_warning(), arguments)
+}
+
+/// Warns if a trial's records would reach production.
+pub(super) fn confirm_trial(
+    list: &Worklist,
+    arguments: &RedriveArguments,
+    target: &Target,
+    settings: &HandlingSettings,
+) -> Result<(), ToolError> {
+    let mut local = list.batches.iter().filter(|batch| batch.is_of_local_run).peekable();
+    let effect = match target {
+        _ if local.peek().is_none() => return Ok(()),
+        Target::Setting(HandlerSetting::Lambda(function), _) => {
+            format!(
+                "SENDS them to the deployed function {function}; add -- PROGRAM to keep them local"
+            )
+        }
+        // A run that commits gives its batches receipts.
+        _ if settings.transactions.is_on() && local.any(|batch| batch.receipt.is_none()) => {
+            "COMMITS their writes to the real tables".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    let warning = format!(
+        "a local run gave these records up. After a trial, the stream's reader gets them anyway, yet this {effect}"
+    );
+    warn_and_ask(warning, arguments)
+}
+
+fn warn_and_ask(warning: String, arguments: &RedriveArguments) -> Result<(), ToolError> {
+    warn(warning);
+    if arguments.yes { Ok(()) } else { confirm("Redrive anyway?") }
+}

@@ -1,0 +1,97 @@
+//! A redrive of only some batches while keys are parked, which can deliver a key's records out of order.
+
+use aws_sdk_dynamodb::types::AttributeValue;
+
+use super::mappings::{EDITOR_OPENS, answer};
+use super::*;
+
+const APPLY: &str = "leasehold redrive --apply";
+const WARNING: &str = "warning: keys are parked. If --skip or --shard leaves";
+const CHILD: &str = "shardId-000000000001";
+
+/// One key's record 2 was given up in shard 0, and its record 3 in a child of that shard.
+async fn given_up_across_a_split() -> Incident {
+    let incident = Incident::start(1).await;
+    incident.world.kinesis.split(STREAM, SHARD).await;
+    incident.store(&incident.batch(0, &[2], &[]));
+    incident.store(&incident.batch(1, &[3], &[]));
+    incident
+}
+
+async fn parked_in(shard: &str) -> Incident {
+    let incident = given_up_across_a_split().await;
+    let parked = [("parked".to_owned(), AttributeValue::Ss(vec!["key".into()]))];
+    incident.world.dynamo.put_row(TABLE, &format!("{STREAM}:{shard}"), parked.into()).await;
+    incident
+}
+
+#[tokio::test]
+async fn selection_warns_once_and_a_script_goes_on() {
+    for (shard, options) in [
+        (SHARD, format!("{FILE} --skip 1")),
+        (SHARD, format!("{QUEUE} --skip 1")),
+        (SHARD, format!("{QUEUE} --skip 1 --keep-going")),
+        (SHARD, format!("{BUCKET} --shard 1,2")),
+        (CHILD, format!("{BUCKET} --shard 1,2 --yes")),
+    ] {
+        let incident = parked_in(shard).await;
+        incident.run(&format!("{APPLY} {options}"), 0).await;
+        let printed = incident.printed();
+        assert_eq!(printed.matches(WARNING).count(), 1, "{options}: {printed}");
+        assert!(printed.contains("in that case, leave these options out"), "{printed}");
+        assert_eq!(incident.applied().await, [3], "{options}");
+    }
+}
+
+#[tokio::test]
+async fn warning_comes_before_the_editor_opens() {
+    let incident = parked_in(SHARD).await.editing_with("s/: 3$/: 30/");
+    incident.run(&format!("{APPLY} {FILE} --skip 1 --edit"), 0).await;
+    let printed = incident.printed();
+    let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
+    assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");
+}
+
+#[tokio::test]
+async fn whole_redrive_or_dry_run_gives_no_warning() {
+    let incident = parked_in(SHARD).await;
+    for options in ["--shard 1", "--shard 1 --export copy", "--apply --keep-going"] {
+        incident.run(&format!("leasehold redrive {options}"), 0).await;
+        assert!(!incident.printed().contains(WARNING), "{options}: {}", incident.printed());
+    }
+    assert_eq!(incident.applied().await, [2, 3]);
+}
+
+#[tokio::test]
+async fn selection_without_parked_keys_gives_no_warning() {
+    for options in ["--skip 1", "--shard 1"] {
+        let incident = given_up_across_a_split().await;
+        incident.run(&format!("{APPLY} {QUEUE} {options}"), 0).await;
+        assert!(!incident.printed().contains(WARNING), "{options}: {}", incident.printed());
+        assert_eq!(incident.applied().await, [3]);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Python: make test-all"]
+async fn terminal_asks_before_a_selection() {
+    for options in ["--skip 1", "--shard 1,2"] {
+        let incident = parked_in(SHARD).await;
+        let line = format!("{APPLY} {QUEUE} {options}");
+        assert_eq!(answer(&incident, &line, "n\n", async {}).await, Some(5));
+        assert!(incident.applied().await.is_empty());
+        assert_eq!(incident.storage().documents.len(), 2);
+
+        assert_eq!(answer(&incident, &line, "y\n", async {}).await, Some(0));
+        assert_eq!(incident.applied().await, [3]);
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: script")]
+async fn yes_answers_the_question() {
+    let incident = parked_in(SHARD).await;
+    let line = format!("redrive --apply {QUEUE} --skip 1 --yes");
+    assert_eq!(incident.tool.typing(&line, "keys are parked", "").await, Some(0));
+    assert_eq!(incident.applied().await, [3]);
+}
