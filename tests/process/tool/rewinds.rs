@@ -69,6 +69,66 @@ async fn rewind_with_windows_says_which_results_to_delete() {
     assert!(!tool.run("reset --to latest", 0).await[1].contains("DELETE"));
 }
 
+/// The words by which a plan says where the deletion of window results begins.
+async fn deletion_start(tool: &Tool, line: &str) -> String {
+    let [_, warning] = tool.run(line, 0).await;
+    let advice = warning.split_once("DELETE the stored results of the replayed shards from ");
+    advice.expect(&warning).1.split_once(" on,").unwrap().0.to_owned()
+}
+
+/// Shard 0 has an old window open, so the undo replays it. That time would also cover shard 1's results, which are
+/// not computed again.
+#[tokio::test]
+async fn undo_gives_no_time_if_another_shard_goes_elsewhere() {
+    let (world, directory) = (world(2).await, tempfile::tempdir().unwrap());
+    let tool = Tool::of(&world).with("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", 60);
+    put(&world, 40).await;
+    handled(&world).await;
+    let start = Timestamp::from_secs((now_ms() / 60_000 - 30) * 60);
+    let mut saved: Value = serde_json::from_str(&tool.ok("positions").await).unwrap();
+    saved["shards"][SHARD]["open_window"] = json!(start.as_millis());
+    saved["shards"][SHARD]["start_at"] = json!(0);
+    let file = directory.path().join("saved.json");
+    std::fs::write(&file, saved.to_string()).unwrap();
+    let undo = format!("reset --restore {}", file.display());
+
+    tool.ok("reset --shard 1 --to trim_horizon --apply").await;
+    assert_eq!(deletion_start(&tool, &undo).await, "their new positions");
+    assert_eq!(deletion_start(&tool, &format!("{undo} --shard 0")).await, start.to_string());
+}
+
+#[tokio::test]
+async fn repeat_of_an_interrupted_rewind_gives_the_same_time() {
+    let world = world(2).await;
+    let tool = Tool::of(&world).with("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", 60);
+    put(&world, 40).await;
+    handled(&world).await;
+    let start = Timestamp::from_secs((now_ms() / 60_000 - 5) * 60).to_string();
+    let rewind = format!("reset --to {start}");
+    assert_eq!(deletion_start(&tool, &rewind).await, start);
+
+    tool.ok(&format!("{rewind} --shard 0 --apply")).await;
+    world.dynamo.put_row(TABLE, STREAM, [("paused".to_owned(), S("editing".into()))].into()).await;
+    assert_eq!(deletion_start(&tool, &rewind).await, start);
+}
+
+/// The plan writes a row for the parent, which only stays finished.
+#[tokio::test]
+async fn rewind_gives_a_time_although_a_finished_parent_has_no_row() {
+    let world = world(1).await;
+    let tool = Tool::of(&world).with("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", 60);
+    world.kinesis.split(STREAM, SHARD).await;
+    put(&world, 40).await;
+    handled(&world).await;
+    let parent = world.dynamo.client().delete_item().table_name(TABLE);
+    parent.key("lease_key", S(format!("{STREAM}:{SHARD}"))).send().await.unwrap();
+
+    let start = Timestamp::from_secs((now_ms() / 60_000 - 5) * 60).to_string();
+    let rewind = format!("reset --shard 1 --to {start}");
+    assert!(tool.ok(&rewind).await.contains(SHARD));
+    assert_eq!(deletion_start(&tool, &rewind).await, start);
+}
+
 /// One shard lags, so the advised position would skip its records without the typed option.
 #[tokio::test]
 async fn advice_to_start_at_a_window_keeps_the_typed_options() {
