@@ -1,10 +1,11 @@
-"""The windows example's stored results, when a window whose first batch was given up is computed again."""
+"""The windows example's stored results, and the script that deletes them before windows are computed again."""
 
 import base64
 import contextlib
 import io
 import json
 import os
+import subprocess
 import sys
 from unittest import mock
 
@@ -16,6 +17,7 @@ import results
 import totals
 
 TABLE = "results"
+START = "2026-05-04T12:01:00Z"
 
 
 def compute(start, numbers):
@@ -46,3 +48,37 @@ class WindowResults(ExampleTest):
         self.assertEqual(results.forget(TABLE, SHARD, results.time_with_zone("2026-05-04T14:01:00+02:00")), 2)
         compute(start, range(30))
         self.assertEqual((total(earlier), total(start)), (5, 30))
+
+
+class Script(ExampleTest):
+    TABLE_SHARD = "shardId-00000001700000000000-0a1b2c3d"
+    SHARDS = (SHARD, "shardId-000000000012", TABLE_SHARD)
+
+    def setUp(self):
+        super().setUp()
+        self.create_table(TABLE, "shard", "result")
+
+    def delete(self, *shards):
+        """Stores a result for each shard, and runs the script. Returns its outcome, and the shards that lost theirs."""
+        for shard in self.SHARDS:
+            self.resource.Table(TABLE).put_item(Item={"shard": shard, "result": f"{START} 1"})
+        command = [sys.executable, results.__file__, TABLE, START, *shards]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        return done, set(self.SHARDS) - {item["shard"] for item in self.items(TABLE)}
+
+    def test_a_shard_is_a_number_or_an_id(self):
+        for typed, meant in [
+            (["0"], {SHARD}),
+            ([" 012\r", "shardId-0"], {SHARD, "shardId-000000000012"}),
+            ([SHARD, self.TABLE_SHARD], {SHARD, self.TABLE_SHARD}),
+        ]:
+            with self.subTest(typed):
+                done, deleted = self.delete(*typed)
+                self.assertEqual((done.returncode, deleted), (0, meant), done.stderr)
+
+    def test_anything_else_is_refused_before_any_deletion(self):
+        for typed in "", "all", "shard-0", "shardid-0", "orders:shardId-0", "0,12", "1_2", "\u0660", "shardId-0-":
+            with self.subTest(typed):
+                done, deleted = self.delete(SHARD, typed)
+                self.assertEqual((done.returncode, deleted), (2, set()))
+                self.assertIn("give a shard's id or its number", done.stderr)
