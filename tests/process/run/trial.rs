@@ -149,6 +149,18 @@ async fn a_script_is_warned_that_the_function_will_miss_records() {
 }
 
 #[tokio::test]
+async fn only_readers_with_the_same_namespace_miss_the_records() {
+    let (laptop, _) = Laptop::with_records(&["a"]).await;
+    let in_namespace = format!("{DRAIN} --namespace dev");
+    let [records, banner] = laptop.start(&in_namespace, "cat").ends(0).await;
+    assert_has(&records, "sequenceNumber");
+    assert_has(&banner, "its other readers with the same namespace will not get these records");
+
+    assert_has(&laptop.start(DRAIN, "cat").ends(0).await[0], "sequenceNumber");
+    assert!(!laptop.start(&in_namespace, "cat").ends(0).await[0].contains("sequenceNumber"));
+}
+
+#[tokio::test]
 async fn in_memory_after_the_program_is_refused_before_any_lease() {
     let (mut laptop, _) = Laptop::with_records(&["a"]).await;
     deploy(&mut laptop, json!({})).await;
