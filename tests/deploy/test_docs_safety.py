@@ -51,6 +51,13 @@ class Copied(unittest.TestCase):
             sentence = "if another stack reads the same stream with this table, give each its own namespace."
             self.assertTrue(sentence in words, name)
 
+    def test_an_added_stream_is_said_to_begin_with_its_own_first_run(self):
+        for name in "template.yaml", "deploy/terraform/variables.tf", "deploy/cdk/parameters.ts":
+            self.assertTrue("latest (what arrives after the stream's first run)" in read(name), name)
+        steps = section("deploy.md", "Add a stream")
+        self.assertRegex(steps, r"skipped until .*a run has started with it.*start its producer only then")
+        self.assertIn("If you set `StreamArn`, add the stream there too", steps)
+
     def test_a_page_creates_the_stream_that_it_deploys_unless_that_is_the_users_own(self):
         deployed = {
             (page, stream)
@@ -74,6 +81,14 @@ class Runbook(unittest.TestCase):
         """The good release's last batch may not have been committed."""
         steps = section("repairs.md", "Wrong totals")
         self.assertRegex(steps, r"first `eventID` that the \*\*bad\*\* release got.*`--at`")
+
+    def test_a_move_with_windows_says_when_to_delete_results_and_how_to_roll_back(self):
+        """A window whose first record the old consumer gave up is stored again under another key."""
+        steps = section("guides/windows.md", "Migrating")
+        self.assertRegex(steps, r"stream will keep the records.*old consumer has stopped and before the new one starts")
+        self.assertRegex(steps, r"roll back before the new consumer has caught up.*the first move's start time")
+        for name in "migration", "leaving":
+            self.assertIn("[see whether to delete results](windows.md#migrating)", read(f"docs/guides/{name}.md"))
 
     def test_each_receive_is_a_long_poll(self):
         """A short poll may miss a lone message."""
