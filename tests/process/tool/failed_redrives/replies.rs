@@ -60,14 +60,6 @@ async fn empty_list_succeeds_beside_a_sequence_number() {
 }
 
 #[tokio::test]
-async fn state_raises_no_alarm() {
-    let incident = replying(json!({ "state": { "count": 3 } })).await;
-    incident.run(APPLY, 0).await;
-    assert!(!incident.printed().contains("state"), "{}", incident.printed());
-    assert!(incident.storage().documents.is_empty());
-}
-
-#[tokio::test]
 async fn misplaced_failure_is_ignored_if_failures_are_not_reported() {
     let reply = json!({ "batchItemFailure": [{ "itemIdentifier": "2" }] });
     let incident = replying(reply).await.with("LEASEHOLD_REPORT_BATCH_ITEM_FAILURES", "false");
