@@ -9,6 +9,7 @@ use crate::cli::output::hint::quoted;
 use crate::cli::output::text::count;
 use crate::cli::output::throttle::smaller_batch;
 use crate::cli::session::variables::TARGET_TIMEOUT;
+use crate::destination::Service;
 
 const UNSAVED_EDITS: &str = "any records that are left are stored UNEDITED: repeat your corrections and drops of them in the next redrive";
 
@@ -227,9 +228,12 @@ impl Advisor<'_> {
     }
 
     fn for_unreadable(&self, batch: &str) -> String {
+        // Unlike a message, an object can be replaced after a `--skip`, and would then follow its key's later records.
+        let is_bucket =
+            matches!(self.from, RedriveSource::Destination(arn) if arn.service() == Service::S3);
         let removal = if self.from.is_fifo() {
             format!("if its records are gone, delete the message {batch} in the SQS console")
-        } else if self.arguments.unpark {
+        } else if self.arguments.unpark || (is_bucket && self.state.has_parking) {
             "replace the object with an intact copy, or else move it out of the bucket".to_owned()
         } else if matches!(self.from, RedriveSource::File(_)) && self.state.is_at_last_batch {
             return "no other batch is left: if you have an intact copy of this one, redrive only that".to_owned();

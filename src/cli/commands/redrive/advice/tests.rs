@@ -294,6 +294,22 @@ fn advice_for_batches_that_cannot_be_read() {
                 help: leave that batch out with `leasehold redrive --apply --skip 7`",
         },
         Case {
+            from: BUCKET,
+            options: "--apply",
+            kind: unreadable(),
+            state: begun(),
+            expected: "
+                help: leave that batch out with `leasehold redrive --apply --skip 7`",
+        },
+        Case {
+            from: BUCKET,
+            options: "--apply",
+            kind: unreadable(),
+            state: StateAtFailure { has_parking: true, ..begun() },
+            expected: "
+                help: replace the object with an intact copy, or else move it out of the bucket, and continue with `leasehold redrive --apply`",
+        },
+        Case {
             from: FIFO,
             options: "--apply",
             kind: unreadable(),
