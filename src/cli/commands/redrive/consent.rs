@@ -1,4 +1,4 @@
-//! Warnings of what the options of `redrive --apply` risk, after which a terminal is asked. With a queue or a bucket,
+//! Warnings of what a redrive's options risk, after which `--apply` asks on a terminal. With a queue or a bucket,
 //! they come before any batch is collected, because a question that is left open would hide a queue's messages.
 
 use super::RedriveArguments;
@@ -49,6 +49,30 @@ pub(super) fn confirm_selection(
     warn_and_ask(overwrites::selection_warning(), arguments)
 }
 
+/// Warns if a file's batches failed in another function than the reader's handler. A file may go to any reader,
+/// because its own may have been replaced (§redrive-own-records).
+pub(super) fn confirm_consumer(
+    list: &Worklist,
+    from: &RedriveSource,
+    arguments: &RedriveArguments,
+    target: &Target,
+) -> Result<(), ToolError> {
+    let is_chosen = arguments.handler.is_some() || arguments.export.is_some();
+    if is_chosen || !matches!(from, RedriveSource::File(_)) {
+        return Ok(());
+    }
+    let Some(handler) = target.function() else { return Ok(()) };
+    let mut functions = list.batches.iter().filter_map(|batch| batch.handler_function.as_deref());
+    let Some(other) = functions.find(|arn| !handler.may_be(arn)) else { return Ok(()) };
+
+    let warning = format!(
+        "this file's records failed in {other}, but would go to {}: if those are two consumers, the first still \
+         lacks them, and the second gets them TWICE; name the first one's reader in --function",
+        target.name()
+    );
+    warn_and_ask(warning, arguments)
+}
+
 /// Warns if a trial's records would reach production.
 pub(super) fn confirm_trial(
     list: &Worklist,
@@ -78,5 +102,5 @@ pub(super) fn confirm_trial(
 
 fn warn_and_ask(warning: String, arguments: &RedriveArguments) -> Result<(), ToolError> {
     warn(warning);
-    if arguments.yes { Ok(()) } else { confirm("Redrive anyway?") }
+    if arguments.apply && !arguments.yes { confirm("Redrive anyway?") } else { Ok(()) }
 }

@@ -5,10 +5,9 @@ use std::path::Path;
 use super::RedriveArguments;
 use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::files::is_same_file;
-use crate::cli::operator::redrive::{RedriveSource, Worklist};
+use crate::cli::operator::redrive::RedriveSource;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::hint::PROGRAM;
-use crate::cli::output::text::{confirm, warn};
 use crate::cli::session::Session;
 use crate::cli::target::Target;
 use crate::config::HandlerSetting;
@@ -38,30 +37,6 @@ pub(super) fn choose(
     }
     let file = output_file(&session.handler, from)?;
     Ok(Target::Setting(session.handler.clone(), file.map(Path::to_owned)))
-}
-
-/// Warns if a file's batches failed in another function than the reader's handler, and then asks on a terminal. A
-/// file may go to any reader, because its own may have been replaced (§redrive-own-records).
-pub(super) fn confirm_consumer(
-    list: &Worklist,
-    from: &RedriveSource,
-    arguments: &RedriveArguments,
-    target: &Target,
-) -> Result<(), ToolError> {
-    let is_chosen = arguments.handler.is_some() || arguments.export.is_some();
-    if is_chosen || !matches!(from, RedriveSource::File(_)) {
-        return Ok(());
-    }
-    let Some(handler) = target.function() else { return Ok(()) };
-    let mut functions = list.batches.iter().filter_map(|batch| batch.handler_function.as_deref());
-    let Some(other) = functions.find(|arn| !handler.may_be(arn)) else { return Ok(()) };
-
-    warn(format!(
-        "this file's records failed in {other}, but would go to {}: if those are two consumers, the first still \
-         lacks them, and the second gets them TWICE; name the first one's reader in --function",
-        target.name()
-    ));
-    if arguments.apply && !arguments.yes { confirm("Redrive anyway?") } else { Ok(()) }
 }
 
 /// The file that a handler writes to, if any. A handler that may not keep the records is refused: a pipe accepts
