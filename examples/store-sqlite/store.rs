@@ -88,7 +88,7 @@ impl LeaseStore for SqliteLeaseStore {
             let write = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
             let found = match row(&write, &key)? {
                 Ok(found) => found,
-                Err(odd) => return Ok(Err(odd)),
+                Err(malformed) => return Ok(Err(malformed)),
             };
             if !condition.holds(found.as_ref()) {
                 return Ok(Ok(Update::Refused(found)));
@@ -114,12 +114,12 @@ fn row(
 ) -> rusqlite::Result<Result<Option<Attributes>, StoreError>> {
     let select = "SELECT attributes FROM leases WHERE lease_key = ?1";
     let text = connection.query_row(select, [key.as_str()], |row| Ok(row.get::<_, String>(0)));
-    let odd = |error: &dyn std::fmt::Display| {
+    let malformed = |error: &dyn std::fmt::Display| {
         StoreError::new(StoreErrorKind::Row, format!("the row {}: {error}", key.as_str()))
     };
     Ok(match text.optional()? {
         None => Ok(None),
-        Some(Err(error)) => Err(odd(&error)),
-        Some(Ok(text)) => serde_json::from_str(&text).map(Some).map_err(|error| odd(&error)),
+        Some(Err(error)) => Err(malformed(&error)),
+        Some(Ok(text)) => serde_json::from_str(&text).map(Some).map_err(|error| malformed(&error)),
     })
 }

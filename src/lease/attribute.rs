@@ -3,7 +3,9 @@
 use std::marker::PhantomData;
 
 use super::value::{Stored, member};
-use super::{Annotation, Attributes, Checkpoint, Edit, Odd, Row, Standing, Test, Value};
+use super::{
+    Annotation, Attributes, Checkpoint, Edit, MalformedAttribute, OwnerProgress, Row, Test, Value,
+};
 
 /// The name and the type of an attribute. Reads, writes and conditions all go through it, so they cannot disagree.
 pub(crate) struct Attribute<T> {
@@ -20,9 +22,11 @@ impl<T: Stored> Attribute<T> {
     ///
     /// # Errors
     /// If it is malformed.
-    pub(crate) fn read(&self, row: &Attributes) -> Result<Option<T>, Odd> {
-        let load =
-            |value| T::load(value).ok_or_else(|| Odd::expected(self.name, T::EXPECTED, value));
+    pub(crate) fn read(&self, row: &Attributes) -> Result<Option<T>, MalformedAttribute> {
+        let load = |value| {
+            T::load(value)
+                .ok_or_else(|| MalformedAttribute::expected(self.name, T::EXPECTED, value))
+        };
         row.get(self.name).map(load).transpose()
     }
 
@@ -51,11 +55,12 @@ impl RowPosition {
         Self { checkpoint: row.checkpoint.clone(), done }
     }
 
-    /// The position after an owner stores `standing` in a row with the checkpoint `stored`.
-    pub(crate) fn after(standing: &Standing, stored: Option<&Checkpoint>) -> Self {
-        let partial = standing.progress.as_ref().and_then(|progress| progress.partial.as_ref());
+    /// The position after an owner stores `owner_progress` in a row with the checkpoint `stored`.
+    pub(crate) fn after(owner_progress: &OwnerProgress, stored: Option<&Checkpoint>) -> Self {
+        let partial =
+            owner_progress.progress.as_ref().and_then(|progress| progress.partial.as_ref());
         Self {
-            checkpoint: standing.checkpoint.as_ref().or(stored).cloned(),
+            checkpoint: owner_progress.checkpoint.as_ref().or(stored).cloned(),
             done: partial.map(|partial| partial.done),
         }
     }

@@ -62,7 +62,7 @@ impl LeaseKey {
     }
 
     /// Whether this is the key of a stream's own row.
-    pub fn is_streams(&self) -> bool {
+    pub fn is_stream_row(&self) -> bool {
         // Neither a namespace nor a stream's name has a colon.
         !self.0.contains(':')
     }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::FAILED_AGAIN;
+use super::RETRY_AFTER_FAILURE;
 use super::attributes::{EXPIRY, Progress, Row, StreamRow};
 use super::claim::{Claim, LONGEST_CLAIM, ReleasePlan};
 use super::ids::{Checkpoint, OwnerId};
 use super::progress::{Resume, ShardFailure};
-use super::value::{Attributes, Odd};
+use super::value::{Attributes, MalformedAttribute};
 use crate::record::position::BoundedRead;
 use crate::time::Timestamp;
 
@@ -21,15 +21,15 @@ impl StreamRow {
     ///
     /// # Errors
     /// If an attribute is malformed.
-    pub(crate) fn read(row: Option<&Attributes>) -> Result<Self, Odd> {
+    pub(crate) fn read(row: Option<&Attributes>) -> Result<Self, MalformedAttribute> {
         Ok(row.map(Self::decode).transpose()?.map(|(row, _)| row).unwrap_or_default())
     }
 }
 
 impl TryFrom<&Attributes> for Row {
-    type Error = Odd;
+    type Error = MalformedAttribute;
 
-    fn try_from(row: &Attributes) -> Result<Self, Odd> {
+    fn try_from(row: &Attributes) -> Result<Self, MalformedAttribute> {
         Self::read(row).map(|(row, _)| row)
     }
 }
@@ -39,10 +39,12 @@ impl Row {
     ///
     /// # Errors
     /// If an attribute that the lease depends on is malformed.
-    pub(super) fn read(row: &Attributes) -> Result<(Self, Option<Odd>), Odd> {
+    pub(super) fn read(
+        row: &Attributes,
+    ) -> Result<(Self, Option<MalformedAttribute>), MalformedAttribute> {
         let (row, ignored) = Self::decode(row)?;
         if row.owner.is_some() && row.expiry.is_none() {
-            return Err(Odd::new(EXPIRY, "not there, though the row has an owner"));
+            return Err(MalformedAttribute::new(EXPIRY, "not there, though the row has an owner"));
         }
         Ok((row, ignored))
     }
@@ -142,13 +144,13 @@ impl Row {
     /// skewed clock, and is ignored.
     pub fn rests_until(&self, now: Timestamp) -> Option<Timestamp> {
         let again_at = self.failed_with()?.again_at;
-        (now < again_at && again_at <= now + 2 * FAILED_AGAIN).then_some(again_at)
+        (now < again_at && again_at <= now + 2 * RETRY_AFTER_FAILURE).then_some(again_at)
     }
 }
 
 /// An owner's progress on a shard, which it stores with its renewals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct OwnerProgress {
     /// The checkpoint. `None` leaves the stored value unchanged.
     pub checkpoint: Option<Checkpoint>,
     /// When the record at the checkpoint arrived, if known.
@@ -173,7 +175,7 @@ pub(crate) fn can_take(row: Option<&Row>, owner: &OwnerId, now: Timestamp) -> bo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lease::{Acquire, Attempts, Behind, LeaseKey, LeaseStore, MemoryLeaseStore};
+    use crate::lease::{Acquire, AtCheckpoint, Attempts, LeaseKey, LeaseStore, MemoryLeaseStore};
     use crate::time::TestClock;
 
     /// §bound-to-the-checkpoint
@@ -181,7 +183,7 @@ mod tests {
     fn progress_of_another_checkpoint_is_ignored() {
         let attempts = |checkpoint: Option<&str>| {
             let checkpoint = checkpoint.map(|text| text.parse().unwrap());
-            Some(Behind { checkpoint, value: Attempts { tries: 2, ..Attempts::default() } })
+            Some(AtCheckpoint { checkpoint, value: Attempts { tries: 2, ..Attempts::default() } })
         };
         let mut row = Row { attempts: attempts(None), ..Row::default() };
         assert_eq!(row.progress().attempts.map(|attempts| attempts.tries), Some(2));
@@ -206,13 +208,13 @@ mod tests {
 
     fn failed(again_at: Timestamp) -> Row {
         let value = ShardFailure { why: "no good".to_owned(), again_at };
-        let failure = Some(Behind { checkpoint: None, value });
+        let failure = Some(AtCheckpoint { checkpoint: None, value });
         Row { failure, ..Row::default() }
     }
 
     #[test]
     fn failed_shard_is_skipped_until_its_retry() {
-        let again_at = NOW + FAILED_AGAIN;
+        let again_at = NOW + RETRY_AFTER_FAILURE;
         let row = failed(again_at);
         assert_eq!(row.rests_until(NOW), Some(again_at));
         assert_eq!(row.rests_until(again_at), None, "it is due");
@@ -222,13 +224,13 @@ mod tests {
     /// Caused by an owner that does not know `failure`, by an operator, or by a skewed clock.
     #[test]
     fn failure_is_ignored_if_owned_moved_or_implausible() {
-        let row = failed(NOW + FAILED_AGAIN);
+        let row = failed(NOW + RETRY_AFTER_FAILURE);
         let held = Row { owner: Some("foreign".into()), ..row.clone() };
         let moved = Row { checkpoint: Some("7".parse().unwrap()), ..row };
         for row in [held, moved] {
             assert_eq!((row.rests_until(NOW), row.failed_with()), (None, None), "{row:?}");
         }
-        assert_eq!(failed(NOW + 3 * FAILED_AGAIN).rests_until(NOW), None);
+        assert_eq!(failed(NOW + 3 * RETRY_AFTER_FAILURE).rests_until(NOW), None);
     }
 
     /// If several runs saw the shard free, only one attempts it, however quickly it fails.
@@ -238,9 +240,11 @@ mod tests {
         let key = LeaseKey::shard(None, "orders", "0");
         let first = store.acquire(&key, &"first".into(), None, None).await.unwrap();
         let Acquire::Taken(mut taken) = first else { panic!("{first:?}") };
-        let failure = ShardFailure { why: "no good".to_owned(), again_at: NOW + FAILED_AGAIN };
-        let standing = Standing { failure: Some(failure.clone()), ..Standing::default() };
-        store.release(&mut taken.lease, &standing).await.unwrap();
+        let failure =
+            ShardFailure { why: "no good".to_owned(), again_at: NOW + RETRY_AFTER_FAILURE };
+        let owner_progress =
+            OwnerProgress { failure: Some(failure.clone()), ..OwnerProgress::default() };
+        store.release(&mut taken.lease, &owner_progress).await.unwrap();
 
         let second = store.acquire(&key, &"second".into(), None, None).await.unwrap();
         let Acquire::Held(Some(row)) = second else { panic!("{second:?}") };

@@ -59,12 +59,12 @@ const SHOWN: usize = 100;
 /// A malformed attribute.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{attribute} is {what}")]
-pub struct Odd {
+pub struct MalformedAttribute {
     attribute: &'static str,
     what: String,
 }
 
-impl Odd {
+impl MalformedAttribute {
     pub(super) fn new(attribute: &'static str, what: impl Into<String>) -> Self {
         Self { attribute, what: what.into() }
     }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::lease::{Behind, Resume};
+use crate::lease::{AtCheckpoint, Resume};
 use crate::record::position::{BoundedRead, Position};
 use crate::time::Timestamp;
 
@@ -131,7 +131,7 @@ fn bounded_read_follows_a_shard_that_closed_near_its_end() {
     let read = |goes_on| {
         let read_until = Some(Timestamp::from_secs(9));
         let value = Resume { read_until, goes_on, ..Resume::default() };
-        Row { resume: Some(Behind { checkpoint: None, value }), ..Row::default() }
+        Row { resume: Some(AtCheckpoint { checkpoint: None, value }), ..Row::default() }
     };
     let until = Some(bounds(9));
     let open = |marks: &Marks| marks.readable().iter().map(ToString::to_string).collect::<String>();
@@ -156,7 +156,7 @@ fn bounded_read_ends_when_every_branch_reaches_the_bound() {
     let read = |checkpoint: &str| {
         let checkpoint = Some(checkpoint.parse().unwrap());
         let value = Resume { read_until: Some(until.until), ..Resume::default() };
-        let resume = Some(Behind { checkpoint: checkpoint.clone(), value });
+        let resume = Some(AtCheckpoint { checkpoint: checkpoint.clone(), value });
         Row { checkpoint, resume, ..Row::default() }
     };
     let lineage = diamond();
@@ -416,7 +416,7 @@ fn any_row(rng: &mut fastrand::Rng) -> Row {
     row.since = rng.bool().then(Timestamp::default);
     let read_until = Some(Timestamp::from_secs(9));
     let value = Resume { read_until, goes_on: rng.bool(), ..Resume::default() };
-    row.resume = rng.bool().then(|| Behind { checkpoint: row.checkpoint.clone(), value });
+    row.resume = rng.bool().then(|| AtCheckpoint { checkpoint: row.checkpoint.clone(), value });
     row
 }
 

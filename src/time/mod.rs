@@ -157,6 +157,7 @@ impl Clock for SystemClock {
 
 /// A point in time, recorded on both clocks.
 #[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
 pub struct Moment {
     wall: Timestamp,
     monotonic: Instant,

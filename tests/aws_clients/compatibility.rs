@@ -8,8 +8,8 @@ use std::time::Duration;
 use aws_sdk_dynamodb::types::AttributeValue;
 use leasehold::config::FunctionConfig;
 use leasehold::lease::{
-    Attempts, Behind, Checkpoint, Claim, DynamoLeaseStore, IssuedIterator, LeaseKey, LeaseStore,
-    Partial, Paused, ReleasePlan, Resume, Retention, Row, ShardFailure, StreamRow,
+    AtCheckpoint, Attempts, Checkpoint, Claim, DynamoLeaseStore, IssuedIterator, LeaseKey,
+    LeaseStore, Partial, Paused, ReleasePlan, Resume, Retention, Row, ShardFailure, StreamRow,
 };
 use leasehold::time::Timestamp;
 use leasehold::{Origin, Outcome, Reason};
@@ -106,8 +106,8 @@ fn time(index: i64) -> Timestamp {
     Timestamp::from_millis(1_700_000_000_000 + index)
 }
 
-fn at_checkpoint<T>(value: T) -> Option<Behind<T>> {
-    Some(Behind { checkpoint: Some(CHECKPOINT.parse().unwrap()), value })
+fn at_checkpoint<T>(value: T) -> Option<AtCheckpoint<T>> {
+    Some(AtCheckpoint { checkpoint: Some(CHECKPOINT.parse().unwrap()), value })
 }
 
 fn version_1() -> (Row, StreamRow) {
@@ -203,12 +203,12 @@ async fn rows_written_by_the_old_binaries_open_whole() {
             }
             let key = keys.iter().flatten().find(|key| key.as_str() == stored_key).unwrap();
             let stored = table.store.read(std::slice::from_ref(key)).await.unwrap().remove(0);
-            let opened = match key.is_streams() {
+            let opened = match key.is_stream_row() {
                 true => table.store.read_stream(key).await.unwrap().attributes(),
                 false => table.shard_row(key.clone()).await.attributes(),
             };
             let mut stored = stored.unwrap().unwrap();
-            let others = if key.is_streams() { &NOT_IN_STREAM_ROW[..] } else { &NOT_IN_ROW };
+            let others = if key.is_stream_row() { &NOT_IN_STREAM_ROW[..] } else { &NOT_IN_ROW };
             stored.retain(|attribute, _| !others.contains(&attribute.as_str()));
             // A pause may name its editor, which only the tool reads.
             stored.entry("paused".into()).and_modify(|paused| paused.clone_from(&opened["paused"]));

@@ -129,7 +129,7 @@ impl Renewer {
             Committed::Writes(writes) => (writes.clone(), None),
             Committed::Receipt(receipt, _) => (Writes::new(), Some(receipt.clone())),
         };
-        match Commit::new(&self.stored_lease, &request.batch, &after.standing(), writes) {
+        match Commit::new(&self.stored_lease, &request.batch, &after.owner_progress(), writes) {
             Ok(commit) => {
                 let commit = commit.with_receipt(receipt);
                 let backoff = Backoff::between(WRITE_BACKOFF);

@@ -69,7 +69,8 @@ impl<'a> WindowStorage<'a> {
     ) -> Result<(WindowProgress, Option<StateRows>), StoreError> {
         let key = taken.lease.key();
         let invalid = |what| StoreError::new(StoreErrorKind::Row, format!("row {key} {what}"));
-        let partial = self.shard.lease.watermark().standing().progress.and_then(|it| it.partial);
+        let partial =
+            self.shard.lease.watermark().owner_progress().progress.and_then(|it| it.partial);
         // `partial` is the progress inside a KPL aggregate, which the state includes. This run starts from the one in
         // its watermark. If that has dropped the row's, the state would count those user records twice.
         let is_resumed = partial == taken.row.progress().partial;

@@ -97,14 +97,14 @@ mod tests {
     fn unhandled_item_fails_the_shard_and_drops_its_positions() {
         for end in CHECKED_ENDS {
             let mut watermark = done(&[0, 2]);
-            let standing = watermark.standing();
+            let owner_progress = watermark.owner_progress();
             assert!(watermark.stored_lanes().unwrap().positions.covers(&plain(1)));
 
             let work = fail_if_unhandled(work(end, ProcessEnd::AllDone), &mut watermark, false);
             assert!(!work.is_shard_finished() && !work.is_bounded_read_complete());
             assert!(work.shard_problem().unwrap().text().contains("a bug in leasehold"));
             assert_eq!(watermark.stored_lanes(), None);
-            assert_eq!(watermark.standing(), standing);
+            assert_eq!(watermark.owner_progress(), owner_progress);
         }
     }
 

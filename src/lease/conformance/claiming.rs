@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Bench, Broken, CaseResult, kept, owner, same};
-use crate::lease::{CLAIM_DURATION, Claim, Edit, LEASE_DURATION, Row, Standing, protocol};
+use crate::lease::{CLAIM_DURATION, Claim, Edit, LEASE_DURATION, OwnerProgress, Row, protocol};
 
 super::rules![
     a_claim_is_written_beside_the_lease_and_leaves_its_counter_alone:
@@ -54,7 +54,7 @@ async fn a_claim_on_a_shard_without_an_owner_is_refused(bench: &Bench) -> CaseRe
     same("the claim on no row", ask(bench, "holder", &claim).await?, (false, None))?;
     same("the row as it is read", bench.row_at(&bench.key()).await?, None)?;
     let mut lease = bench.take(&owner("holder")).await?.lease;
-    let row = kept(bench.store.release(&mut lease, &Standing::default()).await?)?;
+    let row = kept(bench.store.release(&mut lease, &OwnerProgress::default()).await?)?;
     same("the claim on a free row", ask(bench, "holder", &claim).await?, (false, Some(row)))
 }
 
@@ -86,7 +86,7 @@ async fn an_owner_renews_beside_a_claim_and_sees_it(bench: &Bench) -> CaseResult
     let mut lease = bench.take(&owner("holder")).await?.lease;
     let claim = claim_by(bench, "newcomer");
     ask(bench, "holder", &claim).await?;
-    let row = kept(bench.store.renew(&mut lease, &Standing::default()).await?)?;
+    let row = kept(bench.store.renew(&mut lease, &OwnerProgress::default()).await?)?;
     same("the claim", row.claim.as_ref(), Some(&claim))?;
     same("the expiry", row.expiry, Some(bench.store.now() + LEASE_DURATION))
 }
@@ -96,7 +96,7 @@ async fn an_owner_removes_a_claim_with_its_renewal(bench: &Bench) -> CaseResult 
     let mut lease = taken.lease;
     ask(bench, "holder", &claim_by(bench, "newcomer")).await?;
     lease.answer(Edit::Remove);
-    let row = kept(bench.store.renew(&mut lease, &Standing::default()).await?)?;
+    let row = kept(bench.store.renew(&mut lease, &OwnerProgress::default()).await?)?;
     same("the claim", row.claim, None)?;
     same("the counter", row.counter, taken.row.counter.map(|counter| counter + 1))
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{BadLine, Bench, CaseResult, at, kept, lost, owner, same, unanswered};
 use crate::lease::{
-    Attempts, Change, Checkpoint, Condition, Edit, FAILED_AGAIN, FENCE_AFTER, LEASE_DURATION,
-    Lease, LeaseStore, Progress, Row, ShardFailure, Standing, StoreErrorKind, Update,
+    Attempts, Change, Checkpoint, Condition, Edit, FENCE_AFTER, LEASE_DURATION, Lease, LeaseStore,
+    OwnerProgress, Progress, RETRY_AFTER_FAILURE, Row, ShardFailure, StoreErrorKind, Update,
 };
 use crate::time::Timestamp;
 
@@ -62,7 +62,7 @@ async fn a_renewal_counts_from_now_and_moves_the_counter_by_one(bench: &Bench) -
     let taken = bench.take(&owner("me")).await?;
     let mut lease = taken.lease;
     bench.clock.advance(Duration::from_secs(3));
-    let row = kept(bench.store.renew(&mut lease, &Standing::default()).await?)?;
+    let row = kept(bench.store.renew(&mut lease, &OwnerProgress::default()).await?)?;
     let expected = Row {
         expiry: Some(bench.store.now() + LEASE_DURATION),
         counter: taken.row.counter.map(|counter| counter + 1),
@@ -75,13 +75,13 @@ async fn a_renewal_counts_from_now_and_moves_the_counter_by_one(bench: &Bench) -
 async fn a_renewal_stores_the_checkpoint_in_the_same_write(bench: &Bench) -> CaseResult {
     let taken = bench.take(&owner("me")).await?;
     let mut lease = taken.lease;
-    let standing =
-        Standing { checkpoint_at: Some(Timestamp::from_secs(1_699_999_999)), ..at("12")? };
-    let row = kept(bench.store.renew(&mut lease, &standing).await?)?;
-    same("the checkpoint", row.checkpoint.as_ref(), standing.checkpoint.as_ref())?;
-    same("its time", row.checkpoint_at, standing.checkpoint_at)?;
+    let owner_progress =
+        OwnerProgress { checkpoint_at: Some(Timestamp::from_secs(1_699_999_999)), ..at("12")? };
+    let row = kept(bench.store.renew(&mut lease, &owner_progress).await?)?;
+    same("the checkpoint", row.checkpoint.as_ref(), owner_progress.checkpoint.as_ref())?;
+    same("its time", row.checkpoint_at, owner_progress.checkpoint_at)?;
     same("the counter", row.counter, taken.row.counter.map(|counter| counter + 1))?;
-    same("the lease's checkpoint", lease.checkpoint(), standing.checkpoint.as_ref())?;
+    same("the lease's checkpoint", lease.checkpoint(), owner_progress.checkpoint.as_ref())?;
     same("the row as it is read", bench.row().await?, row)
 }
 
@@ -91,20 +91,21 @@ async fn progress_is_stored_with_the_checkpoint_that_it_belongs_to(bench: &Bench
         attempts: Some(Attempts { tries, ..Attempts::default() }),
         ..Progress::default()
     };
-    let standing = Standing { progress: Some(attempts(1)), ..Standing::default() };
-    let row = kept(bench.store.renew(&mut lease, &standing).await?)?;
+    let owner_progress = OwnerProgress { progress: Some(attempts(1)), ..OwnerProgress::default() };
+    let row = kept(bench.store.renew(&mut lease, &owner_progress).await?)?;
     same("before any checkpoint", row.progress(), attempts(1))?;
-    let standing = Standing { progress: Some(attempts(2)), ..at("12")? };
-    let row = kept(bench.store.renew(&mut lease, &standing).await?)?;
+    let owner_progress = OwnerProgress { progress: Some(attempts(2)), ..at("12")? };
+    let row = kept(bench.store.renew(&mut lease, &owner_progress).await?)?;
     same(
         "its checkpoint",
         row.attempts.and_then(|attempts| attempts.checkpoint),
         at("12")?.checkpoint,
     )?;
-    let row = kept(bench.store.renew(&mut lease, &Standing::default()).await?)?;
+    let row = kept(bench.store.renew(&mut lease, &OwnerProgress::default()).await?)?;
     same("an owner that says nothing leaves it", row.progress().attempts, attempts(2).attempts)?;
-    let standing = Standing { progress: Some(Progress::default()), ..Standing::default() };
-    let row = kept(bench.store.release(&mut lease, &standing).await?)?;
+    let owner_progress =
+        OwnerProgress { progress: Some(Progress::default()), ..OwnerProgress::default() };
+    let row = kept(bench.store.release(&mut lease, &owner_progress).await?)?;
     same("one that has none removes it", row.attempts, None)
 }
 
@@ -125,7 +126,7 @@ async fn a_checkpoint_leaves_the_expiry_as_it_is(bench: &Bench) -> CaseResult {
 async fn a_release_clears_the_owner_and_keeps_the_checkpoint(bench: &Bench) -> CaseResult {
     let mut lease = bench.take(&owner("me")).await?.lease;
     let before = kept(bench.store.checkpoint(&mut lease, &at("12")?).await?)?;
-    let row = kept(bench.store.release(&mut lease, &Standing::default()).await?)?;
+    let row = kept(bench.store.release(&mut lease, &OwnerProgress::default()).await?)?;
     let expected = Row {
         owner: None,
         expiry: None,
@@ -147,13 +148,15 @@ async fn a_release_stores_the_last_checkpoint_in_the_same_write(bench: &Bench) -
 }
 
 async fn a_shard_that_has_failed_says_so_until_it_is_taken(bench: &Bench) -> CaseResult {
-    let failure =
-        ShardFailure { why: "no good".to_owned(), again_at: bench.store.now() + FAILED_AGAIN };
-    let standing = Standing { failure: Some(failure.clone()), ..at("12")? };
+    let failure = ShardFailure {
+        why: "no good".to_owned(),
+        again_at: bench.store.now() + RETRY_AFTER_FAILURE,
+    };
+    let owner_progress = OwnerProgress { failure: Some(failure.clone()), ..at("12")? };
     let mut lease = bench.take(&owner("me")).await?.lease;
     // The first attempt's reply is lost, and the retry finds its values already stored.
-    unanswered(BadLine::deaf(&bench.store).release(&mut lease, &standing).await)?;
-    let row = kept(bench.store.release(&mut lease, &standing).await?)?;
+    unanswered(BadLine::deaf(&bench.store).release(&mut lease, &owner_progress).await)?;
+    let row = kept(bench.store.release(&mut lease, &owner_progress).await?)?;
     same("what it failed with", row.failed_with(), Some(&failure))?;
     same("the row as it is read", bench.row().await?, row)?;
     same("after a take", bench.take(&owner("other")).await?.row.failure, None)
@@ -179,11 +182,11 @@ async fn loser(bench: &Bench) -> Result<(Lease, Row), super::Broken> {
 
 async fn whoever_lost_the_row_writes_nothing(bench: &Bench) -> CaseResult {
     let (lease, theirs) = loser(bench).await?;
-    let standing = at("30")?;
+    let owner_progress = at("30")?;
     let holds = [
-        ("a renewal", bench.store.renew(&mut lease.clone(), &standing).await?),
-        ("a checkpoint", bench.store.checkpoint(&mut lease.clone(), &standing).await?),
-        ("a release", bench.store.release(&mut lease.clone(), &standing).await?),
+        ("a renewal", bench.store.renew(&mut lease.clone(), &owner_progress).await?),
+        ("a checkpoint", bench.store.checkpoint(&mut lease.clone(), &owner_progress).await?),
+        ("a release", bench.store.release(&mut lease.clone(), &owner_progress).await?),
     ];
     for (what, hold) in holds {
         same(what, lost(hold)?, Some(theirs.clone()))?;
@@ -206,7 +209,7 @@ async fn a_row_without_an_owner_is_lost(bench: &Bench) -> CaseResult {
 async fn an_expired_lease_that_nobody_took_can_be_renewed(bench: &Bench) -> CaseResult {
     let mut lease = bench.take(&owner("me")).await?.lease;
     bench.clock.advance(LEASE_DURATION * 2);
-    let row = kept(bench.store.renew(&mut lease, &Standing::default()).await?)?;
+    let row = kept(bench.store.renew(&mut lease, &OwnerProgress::default()).await?)?;
     same("the expiry", row.expiry, Some(bench.store.now() + LEASE_DURATION))
 }
 
@@ -214,11 +217,11 @@ async fn an_expired_lease_that_nobody_took_can_be_renewed(bench: &Bench) -> Case
 async fn cannot_go_back(bench: &Bench, from: &str, to: &str) -> CaseResult {
     let mut lease = bench.take(&owner("me")).await?.lease;
     let row = kept(bench.store.renew(&mut lease, &at(from)?).await?)?;
-    let standing = at(to)?;
+    let owner_progress = at(to)?;
     let answers = [
-        bench.store.renew(&mut lease.clone(), &standing).await,
-        bench.store.checkpoint(&mut lease.clone(), &standing).await,
-        bench.store.release(&mut lease.clone(), &standing).await,
+        bench.store.renew(&mut lease.clone(), &owner_progress).await,
+        bench.store.checkpoint(&mut lease.clone(), &owner_progress).await,
+        bench.store.release(&mut lease.clone(), &owner_progress).await,
     ];
     for answer in answers {
         let kind = answer.err().map(|error| error.kind());
@@ -240,7 +243,7 @@ async fn no_checkpoint_leaves_the_one_that_is_there(bench: &Bench) -> CaseResult
     let mut lease = bench.take(&owner("me")).await?.lease;
     kept(bench.store.renew(&mut lease, &at("12")?).await?)?;
     for _ in 0..2 {
-        let row = kept(bench.store.renew(&mut lease, &Standing::default()).await?)?;
+        let row = kept(bench.store.renew(&mut lease, &OwnerProgress::default()).await?)?;
         same("the checkpoint", row.checkpoint, at("12")?.checkpoint)?;
     }
     Ok(())
@@ -280,11 +283,14 @@ async fn a_row_that_a_hand_has_edited_is_lost_whatever_the_counter(bench: &Bench
     {
         let lease = bench.take(&owner("me")).await?.lease;
         let edited = edit(bench, to, counter).await?;
-        for standing in [Standing::default(), at("100")?] {
+        for owner_progress in [OwnerProgress::default(), at("100")?] {
             let holds = [
-                ("a renewal", bench.store.renew(&mut lease.clone(), &standing).await?),
-                ("a checkpoint", bench.store.checkpoint(&mut lease.clone(), &standing).await?),
-                ("a release", bench.store.release(&mut lease.clone(), &standing).await?),
+                ("a renewal", bench.store.renew(&mut lease.clone(), &owner_progress).await?),
+                (
+                    "a checkpoint",
+                    bench.store.checkpoint(&mut lease.clone(), &owner_progress).await?,
+                ),
+                ("a release", bench.store.release(&mut lease.clone(), &owner_progress).await?),
             ];
             for (what, hold) in holds {
                 same(what, lost(hold)?, Some(edited.clone()))?;
@@ -299,12 +305,17 @@ async fn a_hand_is_told_from_a_lost_reply_of_ones_own(bench: &Bench) -> CaseResu
     let deaf = BadLine::deaf(&bench.store);
     // Each renewal is applied and its reply lost. A manual edit then moves the checkpoint back, or
     // elsewhere.
-    for (standing, to) in [(at("6")?, "5"), (Standing::default(), "3"), (at("6")?, "90")] {
+    for (owner_progress, to) in [(at("6")?, "5"), (OwnerProgress::default(), "3"), (at("6")?, "90")]
+    {
         let mut lease = bench.take(&owner("me")).await?.lease;
         kept(bench.store.renew(&mut lease, &at("5")?).await?)?;
-        unanswered(deaf.renew(&mut lease, &standing).await)?;
+        unanswered(deaf.renew(&mut lease, &owner_progress).await)?;
         let edited = edit(bench, to, Edit::Leave).await?;
-        same("a renewal", lost(bench.store.renew(&mut lease, &standing).await?)?, Some(edited))?;
+        same(
+            "a renewal",
+            lost(bench.store.renew(&mut lease, &owner_progress).await?)?,
+            Some(edited),
+        )?;
     }
     // A manual edit that stores the value that this owner wrote changes nothing.
     let mut lease = bench.take(&owner("me")).await?.lease;
@@ -350,9 +361,9 @@ async fn what_a_hand_has_edited_can_be_taken_anew_by_its_owner(bench: &Bench) ->
 async fn a_key_that_a_hand_has_released_is_not_parked_again_beside_another(
     bench: &Bench,
 ) -> CaseResult {
-    let parking = |keys: &[&str]| Standing {
+    let parking = |keys: &[&str]| OwnerProgress {
         parked: Some(keys.iter().map(|key| (*key).to_owned()).collect()),
-        ..Standing::default()
+        ..OwnerProgress::default()
     };
     let mut lease = bench.take(&owner("me")).await?.lease;
     let row = kept(bench.store.renew(&mut lease, &parking(&["a", "b"])).await?)?;

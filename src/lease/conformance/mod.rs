@@ -32,7 +32,7 @@ use std::time::Duration;
 pub use line::BadLine;
 
 use super::{
-    Acquire, Hold, LeaseKey, LeaseStore, OwnerId, Row, Standing, StoreError, Taken, Update,
+    Acquire, Hold, LeaseKey, LeaseStore, OwnerId, OwnerProgress, Row, StoreError, Taken, Update,
 };
 use crate::time::{Clock, SharedClock, Timestamp};
 
@@ -176,9 +176,9 @@ fn owner(name: &str) -> OwnerId {
     OwnerId::from(name)
 }
 
-fn at(checkpoint: &str) -> Result<Standing, Broken> {
+fn at(checkpoint: &str) -> Result<OwnerProgress, Broken> {
     let checkpoint = checkpoint.parse().map_err(|odd| Broken(format!("{odd}")))?;
-    Ok(Standing { checkpoint: Some(checkpoint), ..Standing::default() })
+    Ok(OwnerProgress { checkpoint: Some(checkpoint), ..OwnerProgress::default() })
 }
 
 fn taken(acquire: Acquire) -> Result<Taken, Broken> {

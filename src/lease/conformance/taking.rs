@@ -6,8 +6,8 @@ use tokio::task::JoinSet;
 
 use super::{Bench, Broken, CaseResult, at, held, kept, owner, same, taken};
 use crate::lease::{
-    Acquire, Change, Checkpoint, Claim, Condition, Edit, LEASE_DURATION, OwnerId, ReleasePlan, Row,
-    Standing, Update,
+    Acquire, Change, Checkpoint, Claim, Condition, Edit, LEASE_DURATION, OwnerId, OwnerProgress,
+    ReleasePlan, Row, Update,
 };
 
 super::rules![
@@ -50,7 +50,7 @@ async fn a_row_that_is_not_there_can_be_taken(bench: &Bench) -> CaseResult {
 
 async fn a_row_without_an_owner_can_be_taken(bench: &Bench) -> CaseResult {
     let mut lease = bench.take(&owner("other")).await?.lease;
-    kept(bench.store.release(&mut lease, &Standing::default()).await?)?;
+    kept(bench.store.release(&mut lease, &OwnerProgress::default()).await?)?;
     let taken = bench.take(&owner("me")).await?;
     same("the owner", taken.row.owner, Some(owner("me")))?;
     same("whether it had expired", taken.had_expired, false)
@@ -149,7 +149,7 @@ async fn a_take_on_an_old_look_is_refused_if_the_row_is_live(bench: &Bench) -> C
 
 async fn a_take_with_an_old_counter_cannot_land(bench: &Bench) -> CaseResult {
     let mut lease = bench.take(&owner("other")).await?.lease;
-    let row = kept(bench.store.release(&mut lease, &Standing::default()).await?)?;
+    let row = kept(bench.store.release(&mut lease, &OwnerProgress::default()).await?)?;
     let old = row.counter.map(|counter| counter - 1);
     for counter in [None, old] {
         let now = bench.store.now();

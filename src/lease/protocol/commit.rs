@@ -11,8 +11,8 @@
 
 use super::{Fingerprint, Lease, newly_parked, owner_write};
 use crate::lease::{
-    CancelReason, Cancellation, Checkpoint, LeaseStore, ReceiptWrite, Row, Standing, StoreError,
-    StoreErrorKind, Transacted, Transaction, Writes,
+    CancelReason, Cancellation, Checkpoint, LeaseStore, OwnerProgress, ReceiptWrite, Row,
+    StoreError, StoreErrorKind, Transacted, Transaction, Writes,
 };
 use crate::record::{Record, SequenceNumber};
 
@@ -46,16 +46,16 @@ pub enum CommitState {
 }
 
 impl Commit {
-    /// Builds the transaction that applies `writes`, the effect of `records`, and stores `standing`, the position
+    /// Builds the transaction that applies `writes`, the effect of `records`, and stores `owner_progress`, the position
     /// after them.
     ///
     /// # Errors
-    /// If an earlier transaction is unsettled, if the row shows some of the records as done, or if `standing` does not
+    /// If an earlier transaction is unsettled, if the row shows some of the records as done, or if `owner_progress` does not
     /// cover them all. Their effect could then be applied twice.
     pub fn new(
         lease: &Lease,
         records: &[Record],
-        standing: &Standing,
+        owner_progress: &OwnerProgress,
         writes: Writes,
     ) -> Result<Self, StoreError> {
         let invalid = |why: &str| {
@@ -73,7 +73,8 @@ impl Commit {
                 first.sequence
             )));
         }
-        let (condition, change) = owner_write(lease, standing, &newly_parked(lease, standing))?;
+        let (condition, change) =
+            owner_write(lease, owner_progress, &newly_parked(lease, owner_progress))?;
         let mut after = lease.row.attributes();
         change.apply(&mut after);
         let after = Row::try_from(&after).map_err(|error| invalid(&error.to_string()))?;

@@ -9,7 +9,9 @@ use super::Issue;
 use super::range::RecordRange;
 use crate::lease::attribute::Attribute;
 use crate::lease::value::{Stored, map, member};
-use crate::lease::{Annotation, Attributes, Edit, LeaseKey, Odd, Partial, Test, Value};
+use crate::lease::{
+    Annotation, Attributes, Edit, LeaseKey, MalformedAttribute, Partial, Test, Value,
+};
 use crate::record::{Record, SequenceNumber};
 use crate::source::SourceProfile;
 use crate::time::Timestamp;
@@ -112,7 +114,7 @@ impl Rewinds {
 
     /// # Errors
     /// If the row is malformed.
-    pub(crate) fn read(row: &Attributes) -> Result<Self, Odd> {
+    pub(crate) fn read(row: &Attributes) -> Result<Self, MalformedAttribute> {
         Ok(REWINDS.read(row)?.unwrap_or_default())
     }
 

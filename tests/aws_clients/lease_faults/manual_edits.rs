@@ -29,7 +29,7 @@ async fn manual_edit_after_a_lost_reply_is_detected() {
         for checkpoint in ["11", "3", "90"] {
             let script = [Fault::ReplyLostThenEdited(checkpoint), Fault::Stale];
             let (scene, mut lease) = holding(&script).await;
-            scene.store.renew(&mut lease, &standing()).await.unwrap_err();
+            scene.store.renew(&mut lease, &owner_progress()).await.unwrap_err();
             let hold = write.on(&scene.store, &mut lease).await.unwrap();
             assert!(matches!(hold, Hold::Lost(Some(_))), "{write:?} {checkpoint}: {hold:?}");
             scene.assert_over();
@@ -46,7 +46,7 @@ async fn every_owner_write_requires_the_last_seen_checkpoint() {
     };
     for write in WRITES {
         let (scene, mut lease) = holding(&[Fault::None, Fault::None]).await;
-        scene.store.renew(&mut lease, &standing()).await.unwrap();
+        scene.store.renew(&mut lease, &owner_progress()).await.unwrap();
         write.on(&scene.store, &mut lease).await.unwrap();
         let writes = scene.table.lock().unwrap().writes.clone();
         let (condition, seen) = required(&writes[1]);

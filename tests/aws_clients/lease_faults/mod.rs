@@ -16,7 +16,7 @@ use aws_smithy_mocks::{MockResponse, mock};
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
 use leasehold::lease::{
     Acquire, DynamoLeaseStore, Hold, LEASE_DURATION, Lease, LeaseKey, LeaseStore, OwnerId,
-    Standing, StoreError, StoreErrorKind,
+    OwnerProgress, StoreError, StoreErrorKind,
 };
 use leasehold::time::{Clock, Timestamp};
 use serde_json::{Value, json};
@@ -205,8 +205,8 @@ fn me() -> OwnerId {
     OwnerId::from("me")
 }
 
-fn standing() -> Standing {
-    Standing { checkpoint: Some("12".parse().unwrap()), ..Standing::default() }
+fn owner_progress() -> OwnerProgress {
+    OwnerProgress { checkpoint: Some("12".parse().unwrap()), ..OwnerProgress::default() }
 }
 
 /// A newly acquired lease with counter 1. Further writes follow `script`.
@@ -230,9 +230,9 @@ const WRITES: [Write; 3] = [Write::Renew, Write::Checkpoint, Write::Release];
 impl Write {
     async fn on(self, store: &DynamoLeaseStore, lease: &mut Lease) -> Result<Hold, StoreError> {
         match self {
-            Write::Renew => store.renew(lease, &standing()).await,
-            Write::Checkpoint => store.checkpoint(lease, &standing()).await,
-            Write::Release => store.release(lease, &standing()).await,
+            Write::Renew => store.renew(lease, &owner_progress()).await,
+            Write::Checkpoint => store.checkpoint(lease, &owner_progress()).await,
+            Write::Release => store.release(lease, &owner_progress()).await,
         }
     }
 }
@@ -300,7 +300,7 @@ async fn a_write_survives_a_lost_reply() {
         assert_eq!(lost.kind(), StoreErrorKind::Unavailable, "{write:?}");
         let hold = write.on(&scene.store, &mut lease).await.unwrap();
         let Hold::Kept(row) = hold else { panic!("{write:?}: {hold:?}") };
-        assert_eq!(row.checkpoint, standing().checkpoint, "{write:?}");
+        assert_eq!(row.checkpoint, owner_progress().checkpoint, "{write:?}");
         assert_eq!(row.owner.is_none(), write == Write::Release, "{write:?}");
         assert_eq!(row.counter, Some(2), "{write:?}");
         scene.assert_over();
@@ -312,9 +312,9 @@ async fn a_write_survives_a_lost_reply() {
 async fn retried_renewal_keeps_its_first_expiry() {
     let (scene, mut lease) = holding(&[Fault::ReplyLost, Fault::Stale]).await;
     let first_try = scene.clock.wall();
-    scene.store.renew(&mut lease, &standing()).await.unwrap_err();
+    scene.store.renew(&mut lease, &owner_progress()).await.unwrap_err();
     scene.clock.0.fetch_add(1_000, Ordering::SeqCst);
-    let hold = scene.store.renew(&mut lease, &standing()).await.unwrap();
+    let hold = scene.store.renew(&mut lease, &owner_progress()).await.unwrap();
     let Hold::Kept(row) = hold else { panic!("{hold:?}") };
     assert_eq!(row.expiry, Some(first_try + LEASE_DURATION));
     scene.assert_over();
@@ -324,9 +324,9 @@ async fn retried_renewal_keeps_its_first_expiry() {
 #[seeded::test]
 async fn renewal_survives_an_old_lost_reply() {
     let (scene, mut lease) = holding(&[Fault::ReplyLost, Fault::Stale, Fault::None]).await;
-    scene.store.renew(&mut lease, &standing()).await.unwrap_err();
+    scene.store.renew(&mut lease, &owner_progress()).await.unwrap_err();
     scene.clock.0.fetch_add(8_000, Ordering::SeqCst);
-    let hold = scene.store.renew(&mut lease, &standing()).await.unwrap();
+    let hold = scene.store.renew(&mut lease, &owner_progress()).await.unwrap();
     let Hold::Kept(row) = hold else { panic!("{hold:?}") };
     assert_eq!(row.expiry, Some(scene.clock.wall() + LEASE_DURATION));
     assert_eq!(scene.required(), [None, some("1"), some("1"), some("2")]);
@@ -361,12 +361,13 @@ async fn acquisition_survives_an_old_lost_reply() {
 async fn own_late_write_is_adopted_and_overwritten() {
     for write in WRITES {
         let (scene, mut lease) = holding(&[Fault::ReplyLost, Fault::Stale, Fault::None]).await;
-        let older = Standing { checkpoint: Some("11".parse().unwrap()), ..Standing::default() };
+        let older =
+            OwnerProgress { checkpoint: Some("11".parse().unwrap()), ..OwnerProgress::default() };
         scene.store.renew(&mut lease, &older).await.unwrap_err();
         let hold = write.on(&scene.store, &mut lease).await.unwrap();
         let Hold::Kept(row) = hold else { panic!("{write:?}: {hold:?}") };
         assert_eq!(row.counter, Some(3), "{write:?}");
-        assert_eq!(row.checkpoint, standing().checkpoint, "{write:?}");
+        assert_eq!(row.checkpoint, owner_progress().checkpoint, "{write:?}");
         assert_eq!(scene.required(), [None, some("1"), some("1"), some("2")], "{write:?}");
     }
 }

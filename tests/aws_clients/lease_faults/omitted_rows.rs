@@ -41,9 +41,9 @@ async fn row_missing_from_a_writes_reply_is_read_back() {
     let Acquire::Taken(taken) = acquired else { panic!("{acquired:?}") };
     let mut lease = taken.lease;
     scene.follow(&[Fault::None, Fault::AppliedTersely]);
-    scene.store.release(&mut lease, &standing()).await.unwrap();
+    scene.store.release(&mut lease, &owner_progress()).await.unwrap();
     let seen = scene.store.rows(&[key()]).await.unwrap().remove(0).unwrap();
     let acquired = scene.store.acquire(&key(), &me(), seen.as_ref(), None).await.unwrap();
     let Acquire::Taken(taken) = acquired else { panic!("{acquired:?}") };
-    assert_eq!(taken.row.checkpoint, standing().checkpoint);
+    assert_eq!(taken.row.checkpoint, owner_progress().checkpoint);
 }

@@ -1,6 +1,6 @@
 //! A throttled target, a run of bad records, slow calls and short runs.
 
-use leasehold::lease::{Attempts, Behind};
+use leasehold::lease::{AtCheckpoint, Attempts};
 use leasehold::{Filter, Handled, Handler};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -190,7 +190,7 @@ async fn suspect_batch_does_not_wait_for_its_batching_window() {
     scene.put(&scene.shard(0), ["suspect"]);
     scene.put(&scene.shard(1), 0..10);
     let value = Attempts { unended: 1, size: Some(1), ..Attempts::default() };
-    let attempts = Edit::Set(Behind { checkpoint: None, value });
+    let attempts = Edit::Set(AtCheckpoint { checkpoint: None, value });
     let since = Edit::Set(leasehold::time::Timestamp::default());
     scene.table.edit(&scene.shard(0), Change { attempts, since, ..Change::default() }).await;
     let subscription = subscription(&Letters::default()).batch_size(10).batching_window(secs(300));

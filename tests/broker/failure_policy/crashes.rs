@@ -1,6 +1,6 @@
 //! Records that crash the process that handles them (§counted-ahead).
 
-use leasehold::lease::{Attempts, Behind};
+use leasehold::lease::{AtCheckpoint, Attempts};
 
 use super::*;
 
@@ -181,7 +181,7 @@ async fn suspect_call_is_uncounted_once_other_shards_start() {
     let (slow, other) = (scene.shard(0), scene.shard(1));
     scene.put(&slow, ["slow"]);
     let value = Attempts { unended: 1, size: Some(1), ..Attempts::default() };
-    let attempts = Edit::Set(Behind { checkpoint: None, value });
+    let attempts = Edit::Set(AtCheckpoint { checkpoint: None, value });
     // The shard started at its beginning.
     let since = Edit::Set(leasehold::time::Timestamp::default());
     scene.table.edit(&slow, Change { attempts, since, ..Change::default() }).await;

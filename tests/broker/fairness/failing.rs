@@ -1,7 +1,7 @@
 //! Permanent failures in a relay, where a run starts every minute, one works and the others exit. A
 //! failure must not keep the others alive.
 
-use leasehold::lease::{Behind, Change, Claim, Edit, LeaseKey, ShardFailure};
+use leasehold::lease::{AtCheckpoint, Change, Claim, Edit, LeaseKey, ShardFailure};
 use leasehold::time::Timestamp;
 use leasehold_testkit::sample::{self, sized};
 
@@ -190,7 +190,7 @@ fn row_that_rejects_writes_does_not_accumulate_runs() {
 fn far_future_claim_or_failure_is_ignored() {
     let ahead = Timestamp::from_secs(1_900_000_000);
     let failure = ShardFailure { why: "it did".to_owned(), again_at: ahead };
-    let failure = Edit::Set(Behind { checkpoint: None, value: failure });
+    let failure = Edit::Set(AtCheckpoint { checkpoint: None, value: failure });
     let claim = Edit::Set(Claim { by: "gone".into(), until: ahead });
     let changes = [Change { failure, ..Change::default() }, Change { claim, ..Change::default() }];
     for change in changes {

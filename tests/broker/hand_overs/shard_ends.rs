@@ -1,7 +1,7 @@
 //! A closed shard is finished only with all its records, and the guard at its end raises no false alarm
 //! (§end-is-checked). `tests/mutants/guard.txt` plants the faults that make the guard fire.
 
-use leasehold::lease::FAILED_AGAIN;
+use leasehold::lease::RETRY_AFTER_FAILURE;
 
 use super::*;
 use crate::support::scripted::Scripted;
@@ -21,7 +21,7 @@ async fn finish(scene: &Scene, subscription: Subscription, records: usize) {
     let broker = source.broker(scene).subscribe(subscription, scene.notes.handler());
     let run = || Run::lasting(secs(900)).stop_when_caught_up(true);
     let first = broker.run(run()).await;
-    sleep(FAILED_AGAIN).await;
+    sleep(RETRY_AFTER_FAILURE).await;
     broker.run(run()).await.unwrap();
 
     assert_eq!(BTreeSet::from_iter(scene.notes.all()).len(), records, "records are lost");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::lease::{Behind, Change, Edit, IssuedIterator, Resume};
+use leasehold::lease::{AtCheckpoint, Change, Edit, IssuedIterator, Resume};
 use leasehold::time::{Clock, TestClock, Timestamp};
 use leasehold::{Broker, Origin, Position, Run, Subscription};
 use leasehold_testkit::sample::sized;
@@ -49,7 +49,7 @@ async fn expired_or_invalid_stored_iterator_is_replaced() {
     let checkpoint = scene.table.row(&shard).await.checkpoint;
     let iterator = IssuedIterator { iterator: "nonsense".to_owned(), at: scene.clock.wall() };
     let value = Resume { iterator: Some(iterator), ..Resume::default() };
-    let resume = Edit::Set(Behind { checkpoint, value });
+    let resume = Edit::Set(AtCheckpoint { checkpoint, value });
     scene.table.edit(&shard, Change { resume, ..Change::default() }).await;
     scene.put(&shard, ["third"]);
     read_all(&scene).await;

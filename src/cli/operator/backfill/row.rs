@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::lease::attribute::Attribute;
 use crate::lease::value::Stored;
-use crate::lease::{Annotation, Attributes, Condition, Edit, Odd, Value};
+use crate::lease::{Annotation, Attributes, Condition, Edit, MalformedAttribute, Value};
 use crate::time::Timestamp;
 
 /// Follows the stream's key and a colon in the row's key: `orders@dynamodb:backfill`.
@@ -90,11 +90,15 @@ pub(crate) struct BackfillRow {
 impl BackfillRow {
     /// # Errors
     /// If the row is malformed.
-    pub(crate) fn read(row: &Attributes) -> Result<Self, Odd> {
+    pub(crate) fn read(row: &Attributes) -> Result<Self, MalformedAttribute> {
         // The id becomes part of a file's name.
         let id = ID.read(row)?.unwrap_or_default();
         if !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(Odd::expected("backfill_id", "hexadecimal digits", &Value::text(&id)));
+            return Err(MalformedAttribute::expected(
+                "backfill_id",
+                "hexadecimal digits",
+                &Value::text(&id),
+            ));
         }
         let has_tables = TABLES_OF.read(row)?.as_ref() == Some(&id);
         Ok(Self {

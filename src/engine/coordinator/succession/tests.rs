@@ -16,8 +16,8 @@ use crate::lease::deployment::DeploymentId;
 use crate::lease::extras::ExtraChange;
 use crate::lease::load::OwnerLoad;
 use crate::lease::{
-    Behind, Change, Condition, Edit, FAILED_AGAIN, LeaseKey, LeaseStore, MemoryLeaseStore, OwnerId,
-    ShardFailure, rows,
+    AtCheckpoint, Change, Condition, Edit, LeaseKey, LeaseStore, MemoryLeaseStore, OwnerId,
+    RETRY_AFTER_FAILURE, ShardFailure, rows,
 };
 use crate::record::position::Position;
 use crate::report::error::Error;
@@ -350,8 +350,8 @@ async fn only_a_changed_deployment_retries_a_failed_shard_at_once() {
     for (deployment, held) in [(OLD, SHARDS - 1), (NEW, SHARDS)] {
         let mut site = Site::new(&["orders"]);
         let now = site.clock.wall();
-        let value = ShardFailure { why: "denied".to_owned(), again_at: now + FAILED_AGAIN };
-        let failure = Edit::Set(Behind { checkpoint: None, value });
+        let value = ShardFailure { why: "denied".to_owned(), again_at: now + RETRY_AFTER_FAILURE };
+        let failure = Edit::Set(AtCheckpoint { checkpoint: None, value });
         let owner = OLD.owner("old", now, false);
         let load = Edit::Set(OwnerLoad { owner, cpu_percent: 1, needed_percent: None });
         let key = LeaseKey::shard(None, "orders", &site.streams[0].1.shards()[0]);

@@ -1,5 +1,5 @@
 use super::*;
-use crate::lease::{Behind, Partial};
+use crate::lease::{AtCheckpoint, Partial};
 
 const OPENED: Timestamp = Timestamp::from_secs(1_000);
 const NOW: Timestamp = Timestamp::from_secs(1_000_000);
@@ -42,7 +42,7 @@ fn progress(checkpoint: Option<&str>, iterator: Option<u64>, empty: Option<u64>)
         .map(|secs| IssuedIterator { iterator: "iterator".to_owned(), at: seconds_ago(secs) });
     let told_at = iterator.as_ref().map(|issued| issued.at);
     let value = Resume { iterator, empty_at: empty.map(seconds_ago), told_at, ..Resume::default() };
-    row.resume = Some(Behind { checkpoint: row.checkpoint.clone(), value });
+    row.resume = Some(AtCheckpoint { checkpoint: row.checkpoint.clone(), value });
     row
 }
 
@@ -232,7 +232,7 @@ fn partly_done_aggregate_ignores_the_iterator() {
     let mut row =
         Row { checkpoint_at: Some(seconds_ago(9)), ..progress(Some("17"), Some(1), Some(1)) };
     let value = Partial { sequence: sequence("18"), done: 3 };
-    row.partial = Some(Behind { checkpoint: row.checkpoint.clone(), value });
+    row.partial = Some(AtCheckpoint { checkpoint: row.checkpoint.clone(), value });
     assert_eq!(begun(&row, Position::Latest).start, Start::AfterSequenceNumber(sequence("17")));
     let begin = begun(&row, Position::Latest);
     assert_eq!((begin.iterator, begin.origin), (None, Origin::Partial));

@@ -75,7 +75,7 @@ impl Watermark {
         scattered.filter(|index| self.is_done(**index)).count() as u64
     }
 
-    /// The attribute to store with [`Self::standing`], unless the shard has one lane or is finished.
+    /// The attribute to store with [`Self::owner_progress`], unless the shard has one lane or is finished.
     pub(crate) fn stored_lanes(&self) -> Option<StoredLanes> {
         let mut positions = self.lanes.as_ref()?.positions.clone();
         match &self.checkpoint {

@@ -34,11 +34,11 @@ fn done(watermark: &mut Watermark, items: &[Item]) {
 }
 
 fn checkpoint(watermark: &Watermark) -> Option<String> {
-    watermark.standing().checkpoint.map(|checkpoint| checkpoint.to_string())
+    watermark.owner_progress().checkpoint.map(|checkpoint| checkpoint.to_string())
 }
 
 fn partial(watermark: &Watermark) -> Option<(String, u64)> {
-    let partial = watermark.standing().progress.unwrap().partial;
+    let partial = watermark.owner_progress().progress.unwrap().partial;
     partial.map(|partial| (partial.sequence.to_string(), partial.done))
 }
 
@@ -58,7 +58,7 @@ fn reached(index: u64, secs: i64, empty: bool) -> ReaderPosition {
 }
 
 fn resume(watermark: &Watermark) -> Option<(String, Option<i64>)> {
-    let resume = watermark.standing().progress.unwrap().resume?;
+    let resume = watermark.owner_progress().progress.unwrap().resume?;
     let empty_at = resume.empty_at.map(|at| at.as_millis() / 1000);
     Some((resume.iterator.unwrap().iterator, empty_at))
 }
@@ -68,7 +68,7 @@ fn resume(watermark: &Watermark) -> Option<(String, Option<i64>)> {
 fn empty_time_is_stored_without_a_bookmark() {
     let mut watermark = Watermark::default();
     watermark.note_position(ReaderPosition { bookmark: None, ..reached(0, 7, true) });
-    let resume = watermark.standing().progress.unwrap().resume.unwrap();
+    let resume = watermark.owner_progress().progress.unwrap().resume.unwrap();
     let at = Some(Timestamp::from_secs(7));
     assert_eq!((resume.iterator, resume.empty_at, resume.told_at), (None, at, at));
 }
@@ -100,7 +100,7 @@ fn checkpoint_stays_before_an_excluded_record() {
             done(&mut mark, &items[n..=n]);
         }
         assert_eq!((checkpoint(&mark), partial(&mark)), (Some("2".into()), None), "{order:?}");
-        assert_eq!(mark.standing().progress.unwrap().attempts, None, "of what was left out");
+        assert_eq!(mark.owner_progress().progress.unwrap().attempts, None, "of what was left out");
         assert_eq!((mark.next_index, mark.done_ranges.len()), (5, 0), "all are done with");
     }
     let mut mark = Watermark::default();
@@ -116,11 +116,11 @@ fn stored_attempts_are_those_of_the_next_batch() {
     let mut mark = Watermark::new(None, progress, BTreeSet::new());
     assert_eq!(mark.attempts(0).tries, 2, "of an earlier run");
     mark.set_attempts(2, tries(1), Grouping::Consecutive);
-    assert_eq!(mark.standing().progress.unwrap().attempts.unwrap().tries, 2);
+    assert_eq!(mark.owner_progress().progress.unwrap().attempts.unwrap().tries, 2);
     done(&mut mark, &items[..1]);
-    assert_eq!(mark.standing().progress.unwrap().attempts, None);
+    assert_eq!(mark.owner_progress().progress.unwrap().attempts, None);
     done(&mut mark, &items[1..2]);
-    assert_eq!(mark.standing().progress.unwrap().attempts.unwrap().tries, 1);
+    assert_eq!(mark.owner_progress().progress.unwrap().attempts.unwrap().tries, 1);
 }
 
 /// A filter may drop millions of records after a pending one.
@@ -165,7 +165,7 @@ fn isolated_done_user_records_cost_only_a_range_each() {
 
 #[test]
 fn lack_of_time_is_stored_until_the_watermark_advances() {
-    let attempts = |mark: &Watermark| mark.standing().progress.unwrap().attempts;
+    let attempts = |mark: &Watermark| mark.owner_progress().progress.unwrap().attempts;
     let [first, second, third] = [10, 20, 30].map(Timestamp::from_secs);
     let mut mark = Watermark::default();
     assert_eq!(
@@ -187,7 +187,7 @@ fn lack_of_time_is_stored_until_the_watermark_advances() {
 #[test]
 fn waiting_time_is_stored_until_the_checkpoint_passes_its_record() {
     // §gap-is-counted
-    let waits = |mark: &Watermark| mark.standing().progress.unwrap().resume?.waits_since;
+    let waits = |mark: &Watermark| mark.owner_progress().progress.unwrap().resume?.waits_since;
     let [begun, arrived] = [10, 20].map(Timestamp::from_secs);
     let begins = Resume { waits_since: Some(begun), ..Resume::default() };
     let progress = Progress { resume: Some(begins), ..Progress::default() };
@@ -218,7 +218,7 @@ fn waiting_time_is_stored_until_the_checkpoint_passes_its_record() {
 fn late_record_disproves_the_empty_time() {
     let items = items(&[0, 0]);
     let state = |mark: &Watermark| {
-        let resume = mark.standing().progress.unwrap().resume.unwrap();
+        let resume = mark.owner_progress().progress.unwrap().resume.unwrap();
         (resume.empty_at.is_some(), resume.waits_since.is_some())
     };
     for is_done_first in [true, false] {
@@ -244,7 +244,7 @@ fn waiting_time_is_that_of_the_first_excluded_record() {
         mark.note_page_start(0, Timestamp::from_secs(secs));
         mark.stop_before(0);
     }
-    let resume = mark.standing().progress.unwrap().resume.unwrap();
+    let resume = mark.owner_progress().progress.unwrap().resume.unwrap();
     assert_eq!(resume.waits_since, Some(Timestamp::from_secs(10)));
 }
 
@@ -256,10 +256,13 @@ fn gap_discards_the_progress_of_lost_records() {
     let progress = Progress { partial: Some(partial), attempts: Some(attempts), resume: None };
     let mut mark = Watermark::new(None, progress.clone(), BTreeSet::new());
     mark.skip_gap(0);
-    assert_eq!((mark.attempts(0), mark.standing().progress), (tries(0), Some(Progress::default())));
+    assert_eq!(
+        (mark.attempts(0), mark.owner_progress().progress),
+        (tries(0), Some(Progress::default()))
+    );
     let mut mark = Watermark::new(None, progress.clone(), BTreeSet::new());
     mark.skip_gap(1);
-    assert_eq!(mark.standing().progress, Some(progress), "the gap is behind them");
+    assert_eq!(mark.owner_progress().progress, Some(progress), "the gap is behind them");
 }
 
 #[test]
@@ -286,7 +289,7 @@ fn a_key_stays_parked_until_the_row_no_longer_has_it() {
     let keys = |text: &str| text.chars().map(String::from).collect::<BTreeSet<_>>();
     let mut mark = Watermark::new(None, Progress::default(), keys("a"));
     mark.park(keys("b"));
-    let written = mark.standing().parked.unwrap();
+    let written = mark.owner_progress().parked.unwrap();
     assert_eq!(written, keys("ab"));
     // This key is parked during the write.
     mark.park(keys("c"));

@@ -6,7 +6,7 @@ mod take_over;
 
 use super::*;
 use crate::engine::timing::TAKE_OVER_PERIOD;
-use crate::lease::{Behind, Claim, ReleasePlan, Row, ShardFailure};
+use crate::lease::{AtCheckpoint, Claim, ReleasePlan, Row, ShardFailure};
 
 const NOW: Timestamp = Timestamp::from_secs(1_000);
 const ME: &str = "me";
@@ -289,7 +289,7 @@ fn a_failed_acquisition_is_retried_after_its_backoff() {
 /// A free row whose last owner has failed, to be tried again in so many seconds.
 fn failed(again_in: f64) -> Option<Row> {
     let value = ShardFailure { why: "no good".to_owned(), again_at: at(again_in) };
-    Some(Row { failure: Some(Behind { checkpoint: None, value }), ..Row::default() })
+    Some(Row { failure: Some(AtCheckpoint { checkpoint: None, value }), ..Row::default() })
 }
 
 #[test]
