@@ -14,8 +14,7 @@ const ROOT_START: usize = 16;
 /// The most parked keys of a shard. A row holds 400 KB.
 pub(crate) const MAX_PARKED: usize = 100;
 
-/// The words by which an error of any release says that [`MAX_PARKED`] blocks the shard. Older tools could not load a
-/// further [`BlockedBy`].
+/// The words by which a stored error says that [`MAX_PARKED`] blocks the shard. Rows have no [`BlockedBy`] for that.
 pub(crate) const NO_ROOM_TO_PARK: &str = "can be given up only if their keys are parked";
 
 /// The cause of a shard's blockage.
@@ -135,7 +134,7 @@ impl Stored for Blocked {
     }
 }
 
-/// The root error in a message that comes without one, as those in the rows and logs of releases up to 0.1.1 do. A
+/// The root error in a message that comes without one, as a stored row or a saved log line may. A
 /// message of another form is returned whole.
 pub(crate) fn root_error_in(error: &str) -> &str {
     fn after<'a>(text: &'a str, start: &str) -> Option<(&'a str, &'a str)> {

@@ -21,7 +21,7 @@ pub(crate) struct PendingCall {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingReport {
     pub(crate) call: PendingCall,
-    /// The row's counter after that renewal. Acquisitions, commits and all writes of older releases leave the attribute
+    /// The row's counter after that renewal. Acquisitions, commits and other software's writes leave the attribute
     /// in place, but raise the counter. The owner's id would not do, because a service may keep it across a rollback.
     pub(crate) counter: u64,
 }

@@ -129,7 +129,7 @@ impl fmt::Display for Timestamp {
 /// A source of time: the process's wall clock and monotonic clock.
 ///
 /// Either can mislead: the wall clock can be set or stepped, and the monotonic clock may stop while the machine is
-/// suspended. Code that must tolerate both uses the two together: see [`Moment`].
+/// suspended. Code that must tolerate both uses the two together.
 pub trait Clock: Send + Sync + fmt::Debug + 'static {
     /// Reads the wall clock.
     fn wall(&self) -> Timestamp;

@@ -131,7 +131,7 @@ async fn the_log_and_the_summary_of_a_real_run_are_drawn() {
     );
 }
 
-/// Releases before 0.1.12 log no version.
+/// A saved log may have no version.
 #[test]
 fn a_runs_end_is_read_with_or_without_a_version() {
     let old = json!({

@@ -14,7 +14,7 @@ use flate2::write::DeflateEncoder;
 /// Compression is the largest use of CPU. Level 6 makes objects a fifth smaller, but takes over twice the time.
 const LEVEL: u32 = 2;
 
-/// Its last byte names Unix as the system. The parts of leasehold 0.1.5 name none, and their blocks cannot be copied.
+/// Its last byte names Unix as the system. The blocks of a staged part that names none cannot be copied.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3];
 
 /// The end of a flush. Before 1.1.11, flate2 could leave it out, and the part would be corrupt.
@@ -97,7 +97,7 @@ pub struct Joiner {
 impl Joiner {
     pub fn append(&mut self, part: &[u8], object: &mut Vec<u8>) {
         let Some((blocks, of_part)) = split(part) else {
-            // A part of an earlier release stays a gzip member of its own.
+            // A part with another header stays a gzip member of its own.
             self.finish(object);
             return object.extend_from_slice(part);
         };

@@ -91,7 +91,7 @@ pub(super) fn keep_positions(
     row: &Row,
     lanes: Option<&StoredLanes>,
 ) -> Edit<Positioned<StoredLanes>> {
-    // Void positions must stay void: an older tool's reset may have asked for those records again.
+    // Void positions must stay void: the write that voided them may have asked for those records again.
     match lanes.filter(|lanes| lanes.is_valid_after(0, row)) {
         Some(lanes) => {
             let kept = StoredLanes { counter: protocol::next(row.counter), ..lanes.clone() };

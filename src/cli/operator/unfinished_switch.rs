@@ -17,7 +17,7 @@ pub(crate) async fn require_no_unfinished_switch(
     }
 
     // A backfill marks its view as incomplete before it moves. Only the rows show a reset whose pause has no `switch` id,
-    // because an earlier release has set that pause, or a backfill has taken it over.
+    // because that pause was stored without one, or a backfill has taken it over.
     let remedy = if is_switching_from(context, survey).await? {
         // `--unpark` needs its own pause, and cannot take over that of the reset.
         let can_unpark = false;

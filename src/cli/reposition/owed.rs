@@ -84,7 +84,7 @@ fn name(batch: &OwedBatch) -> String {
         Some(range) => {
             format!("shard {shard}: {} to {}", range.first.sequence, range.last.sequence)
         }
-        None => format!("shard {shard}: a batch of an older release"),
+        None => format!("shard {shard}: a batch whose range is not stored"),
     }
 }
 

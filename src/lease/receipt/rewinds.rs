@@ -38,7 +38,7 @@ pub(crate) enum Coverage {
 }
 
 impl ReplayStart {
-    /// `range` is `None` for the receipt of an older release.
+    /// `range` is `None` for a receipt that stores none.
     pub(crate) fn coverage(&self, range: Option<&RecordRange>) -> Coverage {
         let Some(range) = range else { return Coverage::PartOrUnknown };
         match self {
@@ -118,7 +118,7 @@ impl Rewinds {
         Ok(REWINDS.read(row)?.unwrap_or_default())
     }
 
-    /// The log with its times rounded as runs round them. Older tools logged them as they were typed.
+    /// The log with its times rounded as runs round them. A stored log may have them as typed.
     pub(crate) fn rounded(mut self, profile: &SourceProfile) -> Self {
         for rewind in self.0.values_mut() {
             if let ReplayStart::Since(time) = &mut rewind.start {

@@ -112,7 +112,7 @@ async fn incomplete_description_is_neither_stored_nor_a_mismatch() {
     assert_eq!(stored(&scene).await, row);
 }
 
-/// Earlier releases stored the SDK's defaults for missing fields.
+/// A row may hold the SDK's defaults for missing fields.
 #[seeded::test]
 async fn stored_empty_arn_and_epoch_count_as_unknown() {
     let scene = Scene::new(1);

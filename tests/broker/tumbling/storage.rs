@@ -106,7 +106,7 @@ async fn missing_state_fails_its_shard() {
     assert_eq!((site.calls.all().len(), site.stored("window").await), (1, window));
 }
 
-/// An older release, or its tool, moves the checkpoint and leaves the attribute.
+/// Other software moves the checkpoint and leaves the attribute.
 #[seeded::test]
 async fn a_window_is_void_at_another_checkpoint() {
     let (site, warnings) = (Site::new(1), Warnings::listen());

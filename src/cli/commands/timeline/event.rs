@@ -129,7 +129,7 @@ fn field<'a>(entry: &'a Value, name: &str) -> &'a Value {
 fn line(entry: &Value) -> Option<LogEvent> {
     // A handler's lines have an invocation and a shard too, and may say anything.
     let is_ours = entry["target"].as_str()?.starts_with("leasehold::");
-    // Earlier releases have no `event`, and are recognised by their messages.
+    // A saved line without `event` is recognised by its message.
     let name = field(entry, "event").as_str().or_else(|| field(entry, "message").as_str());
     let kind = match name.filter(|_| is_ours) {
         Some("lease_acquired" | "taken") => {

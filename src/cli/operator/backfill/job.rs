@@ -187,7 +187,7 @@ impl Backfill<'_> {
         self.require_time(row)
     }
 
-    /// Fails unless every shard is still at the position, in a stream that is still enabled. An older tool may have
+    /// Fails unless every shard is still at the position, in a stream that is still enabled. A manual edit may have
     /// moved one, or let runs read it.
     pub(super) async fn require_position(&self, row: &BackfillRow) -> Result<Survey, ToolError> {
         let survey = Survey::read_allowing_recreation(self.context).await?;

@@ -21,9 +21,8 @@ const HEARTBEAT: Attribute<Timestamp> = Attribute::named("heartbeat");
 const WRITTEN: Attribute<BTreeSet<String>> = Attribute::named("written");
 const WRITTEN_TO: Attribute<u64> = Attribute::named("written_to");
 const TABLES: Attribute<BTreeSet<String>> = Attribute::named("tables");
-/// The backfill that `tables` belongs to. An older release leaves both in place when it begins another.
+/// The backfill that `tables` belongs to. A row may still have both from an earlier backfill.
 const TABLES_OF: Attribute<String> = Attribute::named("tables_of");
-/// Not a phase, because older releases reject an unknown one.
 const INCOMPLETE: Attribute<Timestamp> = Attribute::named("incomplete");
 
 /// How far the latest backfill has come.
@@ -75,13 +74,13 @@ pub(crate) struct BackfillRow {
     pub(crate) delivered: u64,
     /// A time during the pause of the last backfill that finished.
     pub(crate) covered_to: Option<Timestamp>,
-    /// When its process last showed that it runs. `None` if it has ended in an orderly way, or is an older release.
+    /// When its process last showed that it runs. `None` if it has ended in an orderly way, or stored no heartbeat.
     pub(crate) heartbeat: Option<Timestamp>,
     /// The tables to which its transactions have added items.
     pub(crate) written: BTreeSet<String>,
     /// How many of the first items `written` covers.
     pub(crate) written_to: u64,
-    /// The transaction tables of its deliveries. `None` before the first, or if an older release made them all.
+    /// The transaction tables of its deliveries. `None` before the first, or if the row does not store them.
     pub(crate) tables: Option<BTreeSet<String>>,
     /// When this backfill, or an earlier one that never finished, moved the shards.
     pub(crate) incomplete: Option<Timestamp>,
@@ -127,7 +126,7 @@ impl BackfillRow {
         if self.phase == Some(Phase::Finished) {
             return None;
         }
-        // An older release neither sets the attribute nor removes it.
+        // A row may lack the attribute, or still have it from before a backfill that finished.
         let stored = self.incomplete.filter(|since| self.covered_to < Some(*since));
         stored.or(self.paused_at)
     }
@@ -149,7 +148,7 @@ impl BackfillRow {
         Self { delivered, written_to, tables: Some(tables), ..self.clone() }
     }
 
-    /// Whether `written` covers all deliveries. An older release does not store the tables that it writes to.
+    /// Whether `written` covers all deliveries. A row may count deliveries without their tables.
     pub(super) fn knows_written(&self) -> bool {
         self.written_to == self.delivered
     }

@@ -16,7 +16,7 @@ pub(crate) struct Start {
 pub(crate) enum Course {
     /// `discarded` says why an interrupted scan is not continued.
     New { discarded: Option<String> },
-    /// The scan or the delivery continues. `doubts` are the checks that an older release's backfill does not allow.
+    /// The scan or the delivery continues. `doubts` are the checks for which the row or the spool lacks the data.
     Continue { spool: Box<Spool>, doubts: Vec<String> },
     /// All is delivered, and only the pause is left.
     Resume,
@@ -107,7 +107,7 @@ impl Backfill<'_> {
             .iter()
             .map(|view| doubt(&format!("the table {view} was emptied or added")))
             .collect();
-        // An older release does not store its filter.
+        // A spool without an origin does not show its filter.
         if spool.origin().is_none() && (seal.excluded > 0 || self.settings.filter.is_some()) {
             doubts.push(doubt("the filter has changed"));
         }

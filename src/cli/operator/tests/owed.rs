@@ -212,7 +212,7 @@ async fn a_plan_finds_the_owed_batches_that_it_covers() {
     };
     assert_eq!((coverage(4).await, coverage(10).await), (vec![Coverage::PartOrUnknown], vec![]));
 
-    // An older release stores no range.
+    // A receipt without `range`.
     let keys = site.context.all_keys().await.unwrap();
     let (_, key) = receipts::keys_in(&site.context, &keys).remove(0);
     let removal = [("range", Edit::Remove)];

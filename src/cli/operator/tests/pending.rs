@@ -65,7 +65,7 @@ async fn a_crashed_owners_call_is_not_shown() {
     assert!(site.beside_a_slow_call(1, site.pending_after(70)).await.is_some());
     assert_eq!(site.pending_after(11).await, None);
 
-    // As an older release with the same owner id would, this leaves the attribute in the row.
+    // As other software with the same owner id would, this leaves the attribute in the row.
     let owner = site.survey().await.row(&id(0)).unwrap().owner.clone().unwrap();
     site.take(0, owner.as_str()).await;
     let survey = site.survey().await;

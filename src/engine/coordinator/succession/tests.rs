@@ -299,7 +299,7 @@ async fn a_relay_standby_of_the_old_deployment_does_not_inherit_the_shards() {
 
 #[seeded::test]
 async fn runs_that_supersede_nothing_write_no_lease() {
-    // A laptop, a service and an older release all have plain owner ids.
+    // A laptop, a service and other software all have plain owner ids.
     let plain = |site: &Site, name| site.start(shipped(Run::lasting(secs(900)).named(name)));
     let mut site = Site::new(&["orders"]);
     site.tick("old", OLD, shipped);

@@ -196,7 +196,7 @@ fn resume_time_allows_for_late_records_and_skew() {
     }
 }
 
-/// §distrust-one-reply: also in a row that an earlier release has written.
+/// §distrust-one-reply: also in a row that already stores such a time.
 #[test]
 fn resuming_does_not_skip_a_waiting_record() {
     let mut row =

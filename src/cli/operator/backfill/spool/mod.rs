@@ -28,8 +28,7 @@ const SETTINGS: &str =
 /// `image` is null for a row that is not to be delivered. `is_changed` is 0 for a scanned value, 1 for a changed item,
 /// and 2 if the filter has excluded the item. `changed` has the row of each changed item's old image.
 ///
-/// An older release can deliver a sealed spool, but needs unique keys to continue a scan. It starts afresh if it finds
-/// no table `origin`, so that table gets its name with the seal.
+/// The seal renames `unsealed_origin` to `origin`. An unsealed spool with a table `origin` has unique keys.
 const SCHEMA: &str = "CREATE TABLE items (keys TEXT NOT NULL, is_changed INTEGER NOT NULL, image TEXT);
                       CREATE TABLE seal (id TEXT NOT NULL, items INTEGER NOT NULL, excluded INTEGER NOT NULL);
                       CREATE TABLE changed (keys TEXT PRIMARY KEY, item INTEGER NOT NULL) WITHOUT ROWID;
@@ -79,7 +78,7 @@ pub(crate) struct Spool {
     path: PathBuf,
     database: Connection,
     origin: Option<Origin>,
-    /// Whether it has the layout of older releases, in which a change replaces the scanned value in place.
+    /// Whether it has the layout without a table `changed`, in which a change replaces the scanned value in place.
     has_unique_keys: bool,
     /// 0 until the scan begins.
     segments: u16,
@@ -184,7 +183,7 @@ impl Spool {
         Ok(self)
     }
 
-    /// `None` if an older release wrote the spool.
+    /// `None` for a spool that stores no origin.
     pub(super) fn origin(&self) -> Option<&Origin> {
         self.origin.as_ref()
     }

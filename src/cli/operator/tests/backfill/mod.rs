@@ -348,7 +348,7 @@ impl Orders {
         self.remove_from_row(&["tables", "tables_of"]).await;
     }
 
-    /// Removes from the row and the spool what release 0.1.1 does not write.
+    /// Gives the row and the spool the format of version 5.
     async fn make_older(&self) {
         self.make_version_6().await;
         let spool = rusqlite::Connection::open(&self.spool_files()[0]).unwrap();
