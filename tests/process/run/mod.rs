@@ -1,8 +1,9 @@
 //! `leasehold run` as a process. Its basic contract is tested in `reading.rs`.
-#![cfg(all(feature = "cli", unix))]
+#![cfg(feature = "cli")]
 
 mod bad_record;
 mod bootstrap;
+mod crash;
 mod edit;
 mod first_bug;
 mod handlers;
