@@ -1,8 +1,6 @@
 //! Unique document names, for destinations that keep one document per name: FIFO queues and topics,
 //! and buckets.
 
-use std::fmt::Write;
-
 use sha2::{Digest as _, Sha256};
 
 use super::FailedBatch;
@@ -62,10 +60,7 @@ impl Digest {
     }
 
     fn hex(self) -> String {
-        self.0.finalize().iter().fold(String::new(), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
+        hex::encode(self.0.finalize())
     }
 }
 

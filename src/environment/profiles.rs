@@ -7,6 +7,7 @@
 use std::error::Error;
 use std::io::ErrorKind;
 use std::iter::successors;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use aws_config::Region;
@@ -130,15 +131,8 @@ pub(super) fn are_repeatable() -> bool {
     !paths().any(|path| is_pipe(&path))
 }
 
-#[cfg(unix)]
 fn is_pipe(path: &Path) -> bool {
-    use std::os::unix::fs::FileTypeExt;
     path.metadata().is_ok_and(|found| found.file_type().is_fifo())
-}
-
-#[cfg(not(unix))]
-fn is_pipe(_: &Path) -> bool {
-    false
 }
 
 /// The files that the SDK reads. It does not export their paths.

@@ -20,16 +20,10 @@ const SUSTAINED: Duration = Duration::from_secs(5);
 /// From this use on, in percent, more work in flight would only wait for the CPU.
 const SATURATED: u64 = 85;
 
-#[cfg(all(feature = "environment", unix))]
+#[cfg(feature = "environment")]
 pub(crate) fn process_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     time.try_into().unwrap_or_default()
-}
-
-/// Lambda runs Linux. Elsewhere the CPU counts as idle.
-#[cfg(all(feature = "environment", not(unix)))]
-pub(crate) fn process_time() -> Duration {
-    Duration::ZERO
 }
 
 pub(crate) struct CpuMeter {

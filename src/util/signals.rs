@@ -2,10 +2,9 @@
 
 use std::future::pending;
 use std::io;
-#[cfg(unix)]
 use std::time::Duration;
 
-#[cfg(unix)]
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, timeout_at};
 
 /// A process that a signal ends exits with this plus the signal's number.
@@ -13,7 +12,6 @@ const KILLED_BY: i32 = 128;
 
 /// A signal that repeats within this time counts once. `npm run` and make pass a signal on to their child, which has
 /// already had it as a member of their process group. A person takes longer to press Ctrl-C again.
-#[cfg(unix)]
 const REPEAT_WINDOW: Duration = Duration::from_millis(100);
 
 pub(crate) struct Signal {
@@ -21,9 +19,7 @@ pub(crate) struct Signal {
     number: i32,
 }
 
-#[cfg(unix)]
 const TERMINATE: Signal = Signal { name: "SIGTERM", number: 15 };
-#[cfg(unix)]
 const HANGUP: Signal = Signal { name: "SIGHUP", number: 1 };
 const INTERRUPT: Signal = Signal { name: "SIGINT", number: 2 };
 
@@ -34,7 +30,6 @@ impl Signal {
 }
 
 /// While this exists, and afterwards, its signals no longer end the process.
-#[cfg(unix)]
 pub(crate) struct Signals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
@@ -43,11 +38,9 @@ pub(crate) struct Signals {
     recent: Option<(i32, Instant)>,
 }
 
-#[cfg(unix)]
 impl Signals {
     /// Listens for SIGTERM and SIGINT.
     pub(crate) fn listen() -> io::Result<Self> {
-        use tokio::signal::unix::{SignalKind, signal};
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
@@ -60,7 +53,6 @@ impl Signals {
     /// a terminal that closes may send it twice.
     #[cfg(feature = "cli")]
     pub(crate) fn listen_with_hangup() -> io::Result<Self> {
-        use tokio::signal::unix::{SignalKind, signal};
         let hangup = (!is_hangup_ignored()).then(|| signal(SignalKind::hangup())).transpose()?;
         Ok(Self { hangup, ..Self::listen()? })
     }
@@ -103,29 +95,11 @@ impl Signals {
 
 /// Only Linux shows the ignored signals to safe code; SIGHUP is the lowest bit. Elsewhere, a process whose output
 /// goes to no terminal is taken to run under `nohup`, which redirects it.
-#[cfg(all(unix, feature = "cli"))]
+#[cfg(feature = "cli")]
 fn is_hangup_ignored() -> bool {
     use std::io::IsTerminal;
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = |line: &str| u128::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok();
     let has_terminal = io::stdout().is_terminal() || io::stderr().is_terminal();
     status.lines().find_map(mask).map_or(!has_terminal, |ignored| ignored & 1 == 1)
-}
-
-/// Other systems have only Ctrl-C.
-#[cfg(not(unix))]
-pub(crate) struct Signals;
-
-#[cfg(not(unix))]
-impl Signals {
-    pub(crate) fn listen() -> io::Result<Self> {
-        Ok(Self)
-    }
-
-    pub(crate) async fn next(&mut self) -> Signal {
-        match tokio::signal::ctrl_c().await {
-            Ok(()) => INTERRUPT,
-            Err(_) => pending().await,
-        }
-    }
 }

@@ -1,5 +1,5 @@
 //! `leasehold tail` and `leasehold run` as processes. The details of `tail` are tested in `src/cli/commands/tail`.
-#![cfg(all(feature = "cli", unix))]
+#![cfg(feature = "cli")]
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;

@@ -299,7 +299,8 @@ fn bad_input_gives_a_one_line_error_and_no_picture() {
     let log = lines(story());
     for (log, options, message) in [
         (&b"hello"[..], &[][..], "shows no run"),
-        (b"PK\x03\x04", &[], "000000\" is a zip archive"),
+        (b"PK\x03\x04\x14\0", &[], "000000\" is not UTF-8 text or gzip: unpack"),
+        (b"\xfd7zXZ\0\0", &[], "000000\" is not UTF-8 text or gzip: unpack"),
         (&gzip(&log)[..60], &[], "cannot read"),
         (log.as_bytes(), &["missing.log"], "cannot read \"missing.log\""),
         (log.as_bytes(), &["--stream=other"], "--stream"),

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Read, Seek, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
@@ -84,21 +85,12 @@ pub(super) fn open_text(path: &Path) -> Result<impl Read + use<>, ToolError> {
 
 /// Creates a missing file for its owner only, before a handler appends to it. The handler reports any failure.
 pub(crate) fn create_private(path: &Path) {
-    let mut options = File::options();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let _ = options.append(true).create(true).open(path);
+    let _ = File::options().append(true).create(true).mode(0o600).open(path);
 }
 
 /// Whether both paths lead to one existing file, also through links.
 pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
-    #[cfg(unix)]
-    let identity = |path: &Path| {
-        use std::os::unix::fs::MetadataExt;
-        path.metadata().ok().map(|file| (file.dev(), file.ino()))
-    };
-    #[cfg(not(unix))]
-    let identity = |path: &Path| path.canonicalize().ok();
+    let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
     identity(one).is_some_and(|one| Some(one) == identity(other))
 }
 
@@ -106,10 +98,6 @@ pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
 pub(crate) fn sync(path: &Path) -> Result<(), ToolError> {
     let synced = path.canonicalize().and_then(|file| {
         File::options().append(true).open(&file)?.sync_all()?;
-        // Only Unix opens a directory as a file.
-        if !cfg!(unix) {
-            return Ok(());
-        }
         let Some(directory) = file.parent() else { return Ok(()) };
         File::open(directory)?.sync_all().or_else(|error| match error.kind() {
             // Some file systems cannot sync a directory.

@@ -2,6 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::io::{self, ErrorKind, StdoutLock, Write};
+use std::os::fd::AsFd;
 use std::path::Path;
 
 use super::JsonlOutput;
@@ -100,17 +101,9 @@ impl Appender {
 }
 
 /// Standard output without the process's buffer, whose content a crash would lose.
-#[cfg(unix)]
 fn stdout() -> io::Result<Box<dyn Write + Send>> {
-    use std::os::fd::AsFd;
-
     let unbuffered = io::stdout().as_fd().try_clone_to_owned()?;
     Ok(Box::new(std::fs::File::from(unbuffered)))
-}
-
-#[cfg(not(unix))]
-fn stdout() -> io::Result<Box<dyn Write + Send>> {
-    Ok(Box::new(io::stdout()))
 }
 
 /// Opens a path for appending. A regular file is opened for reading too, so that its last byte can be checked.

@@ -2,6 +2,7 @@
 
 use std::fs::{File, Metadata, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -92,29 +93,10 @@ impl SharedFile {
 
     /// Whether the file has no name left, so that its content is lost when it is closed.
     pub(super) fn is_deleted(&self) -> bool {
-        !self.is_at_its_path() && self.file.metadata().is_ok_and(|open| has_no_name(&open))
+        !self.is_at_its_path() && self.file.metadata().is_ok_and(|open| open.nlink() == 0)
     }
 }
 
-#[cfg(unix)]
 fn is_same(at_path: &Metadata, open: &Metadata) -> bool {
-    use std::os::unix::fs::MetadataExt;
-
     (at_path.dev(), at_path.ino()) == (open.dev(), open.ino())
-}
-
-#[cfg(unix)]
-fn has_no_name(open: &Metadata) -> bool {
-    std::os::unix::fs::MetadataExt::nlink(open) == 0
-}
-
-/// On other systems, an open file cannot be moved or deleted.
-#[cfg(not(unix))]
-fn is_same(_: &Metadata, _: &Metadata) -> bool {
-    true
-}
-
-#[cfg(not(unix))]
-fn has_no_name(_: &Metadata) -> bool {
-    false
 }

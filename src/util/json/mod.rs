@@ -9,6 +9,8 @@
 //! they and `struson` reject unpaired surrogates. `picojson` has a fixed depth, and needs a buffer
 //! as long as the longest string.
 
+#[cfg(feature = "cli")]
+mod compact;
 mod nesting;
 #[cfg(any(feature = "lambda-target", feature = "esm"))]
 mod paced;
@@ -16,6 +18,8 @@ mod part;
 mod reader;
 mod text;
 
+#[cfg(feature = "cli")]
+pub(crate) use self::compact::compact;
 #[cfg(any(feature = "lambda-target", feature = "esm"))]
 pub(crate) use self::paced::{leading_elements, members};
 pub(crate) use self::part::{elements, member, name_like, text};

@@ -1,24 +1,19 @@
 //! Encodes the frames of an event stream.
 
+use aws_smithy_eventstream::frame::write_message_to;
+use aws_smithy_types::event_stream::{Header, HeaderValue, Message};
+
 /// A frame with these string headers.
 ///
 /// # Panics
 /// If a length does not fit its field.
 pub fn encode(headers: &[(&str, &str)], payload: &[u8]) -> Vec<u8> {
-    const STRING: u8 = 7;
-    let mut head = Vec::new();
-    for (name, value) in headers {
-        head.push(u8::try_from(name.len()).expect("a short name"));
-        head.extend(name.bytes().chain([STRING]));
-        head.extend(u16::try_from(value.len()).expect("a short value").to_be_bytes());
-        head.extend(value.bytes());
-    }
-    let lengths = [16 + head.len() + payload.len(), head.len()];
-    let mut frame = lengths.map(|it| u32::try_from(it).expect("a length").to_be_bytes()).concat();
-    frame.extend(crc32fast::hash(&frame).to_be_bytes());
-    frame.extend_from_slice(&head);
-    frame.extend_from_slice(payload);
-    frame.extend(crc32fast::hash(&frame).to_be_bytes());
+    let header = |&(name, value): &(&str, &str)| {
+        Header::new(name.to_owned(), HeaderValue::String(value.to_owned().into()))
+    };
+    let message = Message::new_from_parts(headers.iter().map(header).collect(), payload.to_vec());
+    let mut frame = Vec::new();
+    write_message_to(&message, &mut frame).expect("a frame within the limits");
     frame
 }
 

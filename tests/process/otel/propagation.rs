@@ -26,10 +26,6 @@ pub async fn serve(router: Router) -> String {
     url
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Delivers one batch of ten records. Returns the client context and the X-Ray header of its call.
 async fn deliver(
     collector: &Collector,
@@ -67,7 +63,7 @@ async fn the_target_gets_the_batchs_traceparent_and_the_xray_header_only_on_requ
         let collector = Collector::start(Behaviour::Accepts);
         let (context, xray) = deliver(&collector, &[("OTEL_PROPAGATORS", propagators)]).await;
         let batch = collector.spans("batch").pop().unwrap();
-        let (trace, span) = (hex(&batch.trace_id), hex(&batch.span_id));
+        let (trace, span) = (hex::encode(&batch.trace_id), hex::encode(&batch.span_id));
         let expected = json!({"custom": {"traceparent": format!("00-{trace}-{span}-01")}});
         assert_eq!(context, has_traceparent.then_some(expected), "{propagators}");
         let expected = format!("Root=1-{}-{};Parent={span};Sampled=1", &trace[..8], &trace[8..]);

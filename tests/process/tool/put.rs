@@ -113,7 +113,6 @@ async fn pipe_is_put_as_it_arrives_and_an_error_counts_what_was_put() {
 }
 
 #[tokio::test]
-#[cfg(unix)]
 async fn interrupted_put_reports_its_count() {
     let world = world(1).await;
     let mut process = piped(&Tool::of(&world), "put orders -");

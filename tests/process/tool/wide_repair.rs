@@ -19,7 +19,6 @@ use super::*;
 use crate::moto_destinations::bucket;
 use crate::processes::{binary, final_output, millis, secs};
 
-#[cfg(unix)]
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
 async fn program_with_a_lock_gets_all_shards_and_json_lists_them_in_order() {
@@ -31,7 +30,6 @@ async fn program_with_a_lock_gets_all_shards_and_json_lists_them_in_order() {
 }
 
 /// Returns how many calls found the lock taken.
-#[cfg(unix)]
 async fn redrive_to_a_lock(name: &str, options: &str) -> usize {
     let world = world(4).await;
     let bucket = bucket(name).await;
@@ -95,7 +93,6 @@ async fn parking_tool(world: &World, objects: &Objects, target: &Target) -> Tool
 }
 
 /// A parked key gets a batch a second, and each call takes two.
-#[cfg(unix)]
 #[tokio::test]
 async fn advised_window_lets_the_repair_catch_up() {
     let world = world(1).await;

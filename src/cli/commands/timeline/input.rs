@@ -5,26 +5,17 @@ use std::fs::{self, File};
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 
-use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
 use super::event::LogEvent;
 use super::scan::Scanner;
+use crate::cli::operator::files::{decode_text, is_same_file};
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::text::{ProgressDisplay, count, progress};
 
 const GZIP: &[u8] = b"\x1f\x8b";
-/// How many layers of gzip are undone.
+/// How many layers of gzip are undone. Firehose can compress a log that CloudWatch Logs has compressed already.
 const MAX_LAYERS: usize = 4;
-/// The formats that are recognised but not read.
-const UNSUPPORTED: [(&[u8], &str); 6] = [
-    (b"PK\x03\x04", "a zip archive"),
-    (b"\x28\xb5\x2f\xfd", "compressed with zstd"),
-    (b"\xfd7zXZ\0", "compressed with xz"),
-    (b"BZh9", "compressed with bzip2"),
-    (b"7z\xbc\xaf", "a 7z archive"),
-    (GZIP, "compressed with gzip more than 4 times"),
-];
 /// How many files without an entry are named.
 const MAX_NAMED: usize = 20;
 
@@ -109,25 +100,22 @@ impl<'a> LogReader<'a> {
                 (start, input) = peek(Box::new(MultiGzDecoder::new(input)))?;
             }
         }
-        // UTF-16 is recognised by its byte order mark. Other bytes pass unchanged.
-        let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).build(input);
         let show = |bytes: u64| self.display.set(format!("reading {name}: {} MiB", bytes >> 20));
-        let entries = self.scanner.read(text, show)?;
-        match UNSUPPORTED.iter().find(|(magic, _)| start.starts_with(magic)) {
-            Some((_, format)) => self.unused.push(format!("{name} is {format}: unpack it first")),
-            None if entries > 0 && self.scanner.has_binary => {
-                self.unused.push(format!("a part of {name} is not UTF-8 text, and was skipped"));
+        let has_entries = self.scanner.read(decode_text(input), show)? > 0;
+
+        let Scanner { has_binary, damaged_lines, .. } = self.scanner;
+        self.unused.push(match has_entries {
+            true if has_binary => format!("a part of {name} is not UTF-8 text, and was skipped"),
+            true if damaged_lines > 0 => {
+                format!("skipped {} of {name}", count(damaged_lines, "incomplete line"))
             }
-            None if entries > 0 && self.scanner.damaged_lines > 0 => {
-                let lines = count(self.scanner.damaged_lines, "incomplete line");
-                self.unused.push(format!("skipped {lines} of {name}"));
-            }
-            None if entries > 0 => {}
-            None if start.is_empty() => self.unused.push(format!("{name} is empty")),
-            None => self.unused.push(format!(
+            true => return Ok(()),
+            false if has_binary => format!("{name} is not UTF-8 text or gzip: unpack or convert it"),
+            false if start.is_empty() => format!("{name} is empty"),
+            false => format!(
                 "{name} has no line of a run: give the function's JSON log at level INFO, or its summaries"
-            )),
-        }
+            ),
+        });
         Ok(())
     }
 }
@@ -143,18 +131,6 @@ fn peek<'a>(mut input: Box<dyn Read + 'a>) -> io::Result<(Vec<u8>, Box<dyn Read 
 fn has_other_content(path: &Path) -> bool {
     let start = || Ok::<_, io::Error>(peek(Box::new(File::open(path)?))?.0);
     path.is_file() && start().is_ok_and(|start| !start.is_empty() && !start.starts_with(b"<svg"))
-}
-
-#[cfg(unix)]
-fn is_same_file(one: &Path, other: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    let identity = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
-    identity(one).is_some_and(|one| Some(one) == identity(other))
-}
-
-#[cfg(not(unix))]
-fn is_same_file(one: &Path, other: &Path) -> bool {
-    fs::canonicalize(one).is_ok_and(|one| fs::canonicalize(other).is_ok_and(|other| one == other))
 }
 
 pub(super) fn usage(message: impl Into<String>) -> ToolError {

@@ -1,8 +1,6 @@
 //! The JSON lines handler, on real files.
 
-#[cfg(unix)]
 mod children;
-#[cfg(unix)]
 mod moved;
 
 use std::path::Path;

@@ -57,9 +57,7 @@ pub fn example(name: &str) -> String {
 
 /// make installs it, and puts it on the `PATH`.
 pub fn duckdb() -> PathBuf {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut candidates = std::env::split_paths(&path).map(|folder| folder.join("duckdb"));
-    candidates.find(|file| file.is_file()).expect("this test needs DuckDB: run it with `make only`")
+    which::which("duckdb").expect("this test needs DuckDB: run it with `make only`")
 }
 
 /// One run, which ends when it has caught up. Returns its summary.

@@ -1,7 +1,6 @@
 //! Redrives that fail, and the commands that their errors print (§redrive-names-repeats).
 //!
 //! A record's payload is its number, with a question mark if it is wrong. A table's item has its number as its id.
-#![cfg(unix)]
 
 mod causes;
 mod destination;

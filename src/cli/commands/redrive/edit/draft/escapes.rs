@@ -51,11 +51,7 @@ pub(super) fn unescape(text: &str) -> Option<Vec<u8>> {
     let mut payload = Vec::from(pieces.next()?);
     for piece in pieces {
         let (digits, rest) = piece.split_at_checked(2)?;
-        // `from_str_radix` would accept a sign.
-        if digits.starts_with('+') {
-            return None;
-        }
-        payload.push(u8::from_str_radix(digits, 16).ok()?);
+        payload.extend(hex::decode(digits).ok()?);
         payload.extend(rest.as_bytes());
     }
     Some(payload)
