@@ -29,7 +29,11 @@ async fn a_file_of_a_killed_run_counts_no_record_twice() {
         let items = laptop.world.dynamo.items("totals").await;
         items[0]["records"].as_n().unwrap().clone()
     };
-    assert_last_line(&laptop.start(DRAIN, &mended).ends(0).await[1], "1 record handled");
+    // It has to follow the stream, since the killed run's lease must expire first.
+    let second = laptop.start(FOLLOW, &mended);
+    until("the total", async || !laptop.world.dynamo.items("totals").await.is_empty()).await;
+    kill("INT", second.pid());
+    second.ends(0).await;
     assert_eq!(total().await, "1");
 
     let mut redrive = laptop.start("redrive --from f.jsonl --apply", &mended);
