@@ -36,7 +36,7 @@ export function warnOfForeignArns(reader: Construct, settings: LeaseholdParamete
     table: settings.streamRoleArn ? undefined : settings.sourceTable,
     consumer: settings.streamRoleArn ? undefined : settings.consumerArn,
     function: settings.handlerSetting,
-    destination: settings.onFailure ?? settings.onFailureQueueArn,
+    destination: settings.onFailure,
   };
   for (const resource of Object.keys(arns) as Resource[]) {
     for (const [, account] of (arns[resource] ?? "").matchAll(/:(\d{12}):/g)) warnIfForeign(reader, resource, account);

@@ -51,8 +51,6 @@ locals {
   has_windows                 = var.tumbling_window_in_seconds != 0
   has_on_failure              = var.on_failure != ""
   has_on_failure_queue        = split(":", "${var.on_failure}::")[2] == "sqs"
-  has_on_failure_queue_arn    = var.on_failure_queue_arn != ""
-  sends_to_queue              = local.has_on_failure_queue || local.has_on_failure_queue_arn
   has_on_failure_topic        = split(":", "${var.on_failure}::")[2] == "sns"
   has_on_failure_bucket       = split(":", "${var.on_failure}::")[2] == "s3"
   has_bucket_owner            = var.on_failure_bucket_owner != ""

@@ -84,10 +84,10 @@ class Role(Deployed):
     def test_discard_and_tracing(self):
         self.assert_exact(self.giving_up("discard", Tracing="Active", CrashRecovery="false"))
 
-    def test_the_parameters_of_the_first_release(self):
+    def test_a_handler_function_in_the_handler_setting(self):
         self.aws.client("sqs").create_queue(QueueName="failed")
         handler = {"HandlerSetting": "lambda:handle", "TargetFunctionName": "", "TargetTimeoutMs": 3000}
-        self.assert_exact(self.deploy(POISON, OnFailureQueueArn=arn("sqs", "failed"), MaximumRetryAttempts=0, **handler))
+        self.assert_exact(self.deploy(POISON, OnFailure=arn("sqs", "failed"), MaximumRetryAttempts=0, **handler))
 
     def test_transactions_with_each_kind_of_action_on_each_table(self):
         actions = []

@@ -137,7 +137,6 @@ class Rules(unittest.TestCase):
             {"TumblingWindowInSeconds": 60, "HandlerSetting": "count", "TargetFunctionName": ""},
             {"TransactionTables": "balances", "TumblingWindowInSeconds": 60},
             {"RunsPerTick": 2},
-            {"OnFailureQueueArn": arn("sqs", "old"), "OnFailure": "discard"},
             {"OnFailureBucketOwner": "123456789012"},
             {"StreamRoleExternalId": "id"},
             {"SubnetIds": "subnet-0a"},

@@ -15,8 +15,6 @@ def member(name, parameters):
     lines = textwrap.wrap(respelled(parameter["Description"], parameters, camel), 110)
     if parameter.get("Default", "") != "":
         lines.append(f"@default {json.dumps(typed(parameter, parameter['Default']))}")
-    if lines[0].startswith("Deprecated. "):
-        lines[0] = lines[0].replace("Deprecated.", "@deprecated")
     values = {bool: "boolean", float: "number", str: "string"}[kind(parameter)]
     if "AllowedValues" in parameter and kind(parameter) is not bool:
         values = " | ".join(map(json.dumps, parameter["AllowedValues"]))

@@ -94,7 +94,6 @@ const MEANINGS: &[(&str, &str)] = &[
     ("ManagedPolicyArns", "Further policies for the reader's role."),
     ("SubnetIds", "The subnets of a reader [in a VPC](guides/networks.md#in-a-vpc)."),
     ("SecurityGroupIds", "The security groups of a reader in a VPC."),
-    ("OnFailureQueueArn", "Deprecated: the old name of `OnFailure`."),
 ];
 
 pub(super) struct Parameter {
