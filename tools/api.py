@@ -82,10 +82,6 @@ class Api:
         text = re.split(f"[{re.escape(ends)}]", self.source(item), maxsplit=1)[0]
         return text.rstrip(" ;,")
 
-    def marked(self, item: dict, line: str) -> str:
-        """The item's line, with a note if the item is deprecated."""
-        return f"{line}  // deprecated: {item['deprecation']['note']}" if item["deprecation"] else line
-
     def module(self, module: dict, path: str) -> None:
         inner = []
         for key in module["inner"]["module"]["items"]:
@@ -113,7 +109,7 @@ class Api:
             return
         ends = {"struct": "{(;", "constant": ";"}.get(kind, "{")
         is_open = "non_exhaustive" in str(item["attrs"])
-        self.lines.append(self.marked(item, f"{path}: {'#[non_exhaustive] ' * is_open}{self.head(item, ends)}"))
+        self.lines.append(f"{path}: {'#[non_exhaustive] ' * is_open}{self.head(item, ends)}")
         for member in self.members(kind, what):
             self.lines.append(f"    {member}")
 
@@ -123,10 +119,10 @@ class Api:
             fields = what["kind"].get("plain", {}).get("fields") or what["kind"].get("tuple") or []
             keys = [key for key in fields if key is not None]
         elif kind == "enum":
-            return [self.marked(it, self.source(it).rstrip(",")) for it in map(self.item, what["variants"])] + self.impls(what)
+            return [self.source(it).rstrip(",") for it in map(self.item, what["variants"])] + self.impls(what)
         elif kind == "trait":
-            return [self.marked(it, self.head(it)) for it in map(self.item, what["items"])]
-        shown = [self.marked(it, self.source(it).rstrip(",")) for it in map(self.item, keys) if it]
+            return [self.head(it) for it in map(self.item, what["items"])]
+        shown = [self.source(it).rstrip(",") for it in map(self.item, keys) if it]
         return shown + self.impls(what)
 
     def impls(self, what: dict) -> list[str]:
@@ -138,7 +134,7 @@ class Api:
             if block["is_synthetic"] or block["blanket_impl"]:
                 continue
             if block["trait"] is None:
-                methods += [self.marked(it, self.head(it)) for it in map(self.item, block["items"])]
+                methods += [self.head(it) for it in map(self.item, block["items"])]
             elif (text := self.head(found)).startswith("impl"):
                 traits.add(text)
             else:

@@ -33,9 +33,14 @@ jobs:
       - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
-          # `upgrade` builds an earlier release.
+          # `upgrade` and `deploying_again` take the last release from the history.
           fetch-depth: 0
       - run: rustup toolchain install "$(cat .ci/rust-version)" --profile minimal --component clippy,rustfmt && rustup default "$(cat .ci/rust-version)"
+      - if: matrix.target == 'upgrade'
+        uses: opentofu/setup-opentofu@9d84900f3238fab8cd84ce47d658d25dd008be2f # v1.0.8
+        with:
+          tofu_version: 1.11.5
+          tofu_wrapper: false
       # The runner's image has PostgreSQL, but not on the PATH, and no PgBouncer.
       - if: matrix.target == 'postgres'
         run: |

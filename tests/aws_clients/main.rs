@@ -1,6 +1,5 @@
 //! Tests of the AWS clients in isolation: lease stores, Kinesis and destinations.
 
-mod compatibility;
 mod destinations;
 mod fan_out;
 mod http2;
@@ -10,6 +9,7 @@ mod lease_faults;
 mod lease_reads;
 mod lease_store;
 mod proxy_replies;
+mod stored;
 #[cfg(all(feature = "test-util", feature = "dynamodb-lease"))]
 mod timeless_table;
 mod window_state;

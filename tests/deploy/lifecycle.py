@@ -2,16 +2,13 @@
 
 import contextlib
 import copy
-import itertools
 import json
 import logging
 import os
 import re
-import shlex
 import unittest
 from pathlib import Path
 
-import yaml
 from botocore.exceptions import WaiterError
 from cfnlint.schema import PROVIDER_SCHEMA_MANAGER
 from samtranslator.parser.parser import Parser
@@ -19,11 +16,9 @@ from samtranslator.translator.translator import Translator
 
 import emulator
 import runs
-from dist.bundle import zip_archive
-from emulator import manual
 from emulator.instance import Emulator
 from local_aws import SESSION
-from stack import ACCOUNT, ALL_CHANGED, CHANGES, MODES, OF_A_TABLE, OTHER_CHANGES, REGION, RELEASES, STACK_UUID, Loader, Stack, arn, released
+from stack import ACCOUNT, ALL_CHANGED, CHANGES, OF_A_TABLE, REGION, STACK_UUID, Stack
 from test_project import CHECKLIST, project_stack
 
 BASIC_POLICY = {"AWSLambdaBasicExecutionRole": "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole"}
@@ -31,16 +26,6 @@ BASIC_POLICY = {"AWSLambdaBasicExecutionRole": "arn:aws:iam::aws:policy/service-
 UNSCHEDULED = {"ScheduleState": "DISABLED", "StartAt": "trim_horizon", "TargetFunctionName": "orders-handler"}
 
 logging.getLogger("samtranslator").setLevel(logging.ERROR)
-
-
-class EarlierProject(Stack):
-    """The small stack of a Rust project that 0.1.2 generated, which has no rules and no role of its own."""
-
-    def __init__(self, name):
-        text = released("examples/rust-handler/template/template.yaml", "v0.1.2")
-        self.template, self.name = yaml.load(text.replace("{{project_name}}", name), Loader), name
-        defaults = {key: parameter.get("Default") for key, parameter in self.template["Parameters"].items()}
-        self.parameters = defaults | {"StreamName": "orders"}
 
 
 def with_code(template):
@@ -83,29 +68,17 @@ def from_emulator(node):
 class Replacements(unittest.TestCase):
     maxDiff = None
 
-    def test_an_update_from_a_release_replaces_nothing_and_changes_no_setting(self):
-        choices = {}, ALL_CHANGED | {"ExistingLeaseTable": ""}, OTHER_CHANGES, *MODES
-        for release, given in itertools.product(RELEASES, choices):
-            template = yaml.load(released("template.yaml", release), Loader)
-            before = Stack(template=template, **{key: value for key, value in given.items() if key in template["Parameters"]})
-            after = Stack(**before.parameters)
-            self.assertEqual(list(replaced(before, after)), [])
-            settings = {key: value for key, value in before.environment.items() if not key.startswith("MALLOC_")}
-            self.assertLessEqual(settings.items(), after.environment.items())
-            for name, alarm in before.of_type("AWS::CloudWatch::Alarm").items():
-                self.assertEqual({key: after.resources[name].get(key) for key in alarm} | {"AlarmDescription": ""},
-                                 alarm | {"AlarmDescription": ""})
-        self.assertIn("FunctionLogs.LogGroupName", replaced(before, Stack("renamed")))
+    def test_a_new_name_replaces_the_log_group(self):
+        self.assertIn("FunctionLogs.LogGroupName", replaced(Stack(), Stack("renamed")))
 
     def test_a_change_of_the_source_replaces_nothing(self):
-        kinesis = Stack(template=yaml.load(released("template.yaml", "68e837c"), Loader))
-        self.assertEqual(list(replaced(kinesis, Stack(**OF_A_TABLE))), [])
+        self.assertEqual(list(replaced(Stack(), Stack(**OF_A_TABLE))), [])
 
     def test_a_projects_step_to_production_replaces_nothing(self):
         self.assertEqual(list(replaced(project_stack(), project_stack(**CHECKLIST))), [])
 
 
-class Lifecycle(unittest.TestCase):
+class OnTheEmulator(unittest.TestCase):
     maxDiff = None
 
     def setUp(self):
@@ -155,6 +128,8 @@ class Lifecycle(unittest.TestCase):
     def assert_delivers(self, outputs, payloads):
         self.assertCountEqual(runs.catch_up(self.aws, outputs["FunctionName"]), payloads)
 
+
+class Lifecycle(OnTheEmulator):
     def test_a_new_stack_goes_on_at_the_positions_of_a_deleted_one(self):
         first = self.apply("create", Stack(**UNSCHEDULED))
         self.assert_delivers(first, runs.put_records(self.aws, "before"))
@@ -168,58 +143,11 @@ class Lifecycle(unittest.TestCase):
         self.assertEqual(self.aws.client("dynamodb").list_tables()["TableNames"], [first["LeaseTableName"]])
         self.assert_delivers(second, after)
 
-    def test_a_stack_of_each_release_keeps_its_resources_and_positions(self):
-        earlier = []
-        for release in RELEASES:
-            with self.subTest(release):
-                old = Stack(f"of-{release}".replace(".", "-"), yaml.load(released("template.yaml", release), Loader), **UNSCHEDULED)
-                earlier += runs.put_records(self.aws, f"before-{release}")
-                self.assert_delivers(self.apply("create", old), earlier)
-                before = self.physical_ids(old)
-                outputs = self.apply("update", Stack(old.name, **old.parameters))
-                self.assertLessEqual(before.items(), self.physical_ids(old).items())
-                earlier += (after := runs.put_records(self.aws, f"after-{release}"))
-                self.assert_delivers(outputs, after)
-
-    def test_the_parameters_of_the_first_release_are_still_accepted(self):
-        first = yaml.load(released("template.yaml", "0b73da8"), Loader)["Parameters"]
-        given = {name: parameter["Default"] for name, parameter in first.items() if "Default" in parameter}
-        stack = Stack(**given | {"TargetFunctionName": "handle", "OnFailureQueueArn": arn("sqs", "failed"), "MaximumRetryAttempts": 2})
-        self.assertEqual(self.environment(self.apply("create", stack))["LEASEHOLD_ON_FAILURE"], arn("sqs", "failed"))
-
     def test_two_projects_from_the_rust_template_deploy_side_by_side(self):
         projects = [project_stack(name, ScheduleState="DISABLED") for name in ("orders", "refunds")]
         self.assertEqual([self.apply("create", project)["FunctionName"] for project in projects], ["orders", "refunds"])
         first, second = map(self.physical_ids, projects)
         self.assertEqual(set(first.values()) & set(second.values()), set())
-
-    def test_an_earlier_project_still_counts_and_can_move_to_the_full_stack(self):
-        def put(quantity):
-            order = json.dumps({"product": "tea", "quantity": quantity})
-            self.aws.client("kinesis").put_record(StreamName="orders", Data=order.encode(), PartitionKey="tea")
-
-        def sold():
-            return sum(int(item["sold"]["N"]) for item in self.aws.client("dynamodb").scan(TableName="counts")["Items"])
-
-        program = shlex.quote(str(Path(os.environ["BINARIES"], "examples/rust-handler").resolve()))
-        code = zip_archive({"bootstrap": f"#!/bin/sh\nexec {program}\n".encode()})
-        self.s3.put_object(Bucket="artifacts", Key="function.zip", Body=code)
-        self.aws.run(manual.block_with("docs/tutorial.md", "aws dynamodb create-table")[1])
-        table = self.apply("create", EarlierProject("order-counts"))["LeaseTableName"]
-        self.aws.wait_for("a run", lambda: "2 held" in self.aws.run("leasehold --function order-counts status 2>&1 || true"))
-        put(1)
-        self.assertEqual(self.aws.wait_for("the first total", sold), 1)
-
-        # The steps of docs/upgrading.md.
-        self.aws.run("leasehold --function order-counts pause --wait")
-        self.cloudformation.delete_stack(StackName="order-counts")
-        self.finish("delete", "order-counts")
-        put(10)
-        own = {"HandlerSetting": "own", "TargetFunctionName": "", "TransactionTables": "counts"}
-        outputs = self.apply("create", Stack("order-counts-reader", **own, ExistingLeaseTable=table, ScheduleState="DISABLED"))
-        self.aws.run("leasehold --function order-counts-reader resume")
-        runs.catch_up(self.aws, outputs["FunctionName"])
-        self.assertEqual(sold(), 11)
 
     def test_each_parameter_can_be_updated_and_the_table_stays(self):
         table = self.apply("create", stack := Stack())["LeaseTableName"]

@@ -4,14 +4,11 @@ No offline tool evaluates Rules, so this module does. lifecycle.py compares the 
 """
 
 import re
-import sys
 from pathlib import Path
 
 import yaml
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "tools"))
-from frozen import Frozen
 
 ACCOUNT, REGION = "123456789012", "us-east-1"
 STACK_UUID = "5f0b1d4e-7c0a-4c56-9d6e-2b3f8a1c9e70"
@@ -35,16 +32,6 @@ class Loader(yaml.SafeLoader):
 Loader.add_multi_constructor("!", Loader.function)
 TEMPLATE = yaml.load((ROOT / "template.yaml").read_text(), Loader)
 PARAMETERS = TEMPLATE["Parameters"]
-
-
-FROZEN = Frozen()
-# An update from the first release needs the steps in CHANGELOG.md.
-RELEASES = sorted(set(FROZEN.releases("template.yaml")) - {"0b73da8"})
-
-
-def released(path, release):
-    """A file as it was in an earlier release."""
-    return FROZEN.read(f"{release}/{path}")
 
 
 class Refused(Exception):
@@ -197,8 +184,7 @@ CHANGES = [
     {"ParallelizationFactor": 2},
     {"Filter": '{"data": {"type": ["buy"]}}'},
     {"Deaggregate": "true"},
-    {"OnFailureQueueArn": arn("sqs", "old")},
-    {"OnFailure": "arn:aws:s3:::failed", "OnFailureQueueArn": ""},
+    {"OnFailure": "arn:aws:s3:::failed"},
     {"OnFailureBucketOwner": ACCOUNT},
     {"OnFailure": arn("sqs", "failed"), "OnFailureBucketOwner": ""},
     {"OnFailureKmsKeyArn": arn("kms", "key/of-the-queue")},

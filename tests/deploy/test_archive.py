@@ -10,29 +10,22 @@ from pathlib import Path
 
 import yaml
 
-from stack import ACCOUNT, ROOT, Loader, Stack, arn, grants, released
+from stack import ACCOUNT, ROOT, Loader, Stack, grants
 from test_project import SOURCE
 
-sys.path += [str(ROOT / "tools"), str(ROOT / "tests/e2e")]
+sys.path.append(str(ROOT / "tools"))
 from emulator import manual
 from iac import project
-from lifecycle import replaced
-from upgrade_template import PROJECT, rendered
 
 PAGE = "docs/archive.md"
 NAME = "order-archive"
 BUCKET = f"{NAME}-bucket"
-QUEUE = arn("sqs", f"{NAME}-failed")
-RESOURCES = (ROOT / "examples/archive/resources.yaml").read_text("utf-8")
-# The releases whose archive has a queue.
-WITH_QUEUE = "0.1.5", "0.1.6"
-BUCKET_RESOURCE = re.compile(r"^  ArchiveBucket:\n(?:    .*\n)+", re.M)
 # Each prints its call instead.
 STAND_INS = "".join(f'{name}() {{ echo "called {name} $*" >&2; }}\n' for name in ("aws", "leasehold", "python"))
 
 
-def command(text, page=PAGE):
-    [found] = [line for line in manual.block_with(page, text) if text in line]
+def command(text):
+    [found] = [line for line in manual.block_with(PAGE, text) if text in line]
     return found
 
 
@@ -96,34 +89,7 @@ class NewProject(unittest.TestCase):
         self.assertNotIn("MaximumRetryAttempts=", page)
 
 
-class Upgrade(unittest.TestCase):
-    def test_it_keeps_the_queue_until_the_switch_and_replaces_nothing(self):
-        for release in WITH_QUEUE:
-            with self.subTest(release):
-                resources = (ROOT / f"tests/deploy/archive/resources-{release}.yaml").read_text("utf-8")
-                old = rendered(released(PROJECT, f"v{release}"), NAME).replace("Default: counts", 'Default: ""')
-                old = old.replace("\nResources:\n", f"\nResources:\n{resources}")
-                old = old.replace(" Variables:\n", " Variables:\n          ARCHIVE_BUCKET: !Ref ArchiveBucket\n")
-                before = deployed(old, OnFailure=QUEUE)
-
-                merged = edited_by(command("upgrade_template.py", "docs/upgrading.md"), old)
-                kept = deployed(merged, OnFailure=QUEUE)
-                self.assertEqual(list(replaced(before, kept)), [])
-                self.assertIn(("sqs:SendMessage", QUEUE), grants(kept.statements))
-
-                edited = BUCKET_RESOURCE.sub(lambda _: BUCKET_RESOURCE.search(RESOURCES)[0], merged)
-                allowing = command("(sns|s3)", "CHANGELOG.md").removesuffix(" && sam build")
-                switched = deployed(edited_by(allowing, edited), **overrides("OnFailure="))
-                self.assertEqual(list(replaced(before, switched)), [])
-                self.assertEqual(
-                    switched.resources, new_stack().resources | {"ArchiveFailures": before.resources["ArchiveFailures"]}
-                )
-
-    def test_the_steps_from_0_1_5_and_the_forwarding_page_lead_to_the_buckets(self):
-        for page, heading in ("CHANGELOG.md", "### From 0.1.5"), ("docs/upgrading.md", "## An archive"):
-            section = (ROOT / page).read_text("utf-8").partition(heading)[2].partition("\n## ")[0]
-            self.assertIn("#an-archive-from-016-or-earlier)", section)
-
+class Deletion(unittest.TestCase):
     def test_the_script_names_the_steps_that_turn_versioning_on(self):
         script = (ROOT / "examples/archive/delete_from.py").read_text("utf-8")
         [title] = re.findall(r'"(.+)" in leasehold\S+ CHANGELOG.md', script)

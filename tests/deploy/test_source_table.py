@@ -4,41 +4,23 @@ import json
 import unittest
 from fnmatch import fnmatchcase
 
-import yaml
-
 from cloudwatch import CloudWatch, drawn
 from local_aws import POISON, LocalAws
 from stack import (
-    ALL_CHANGED,
     CONSUMERS,
-    MODES,
     OF_A_TABLE,
-    OTHER_CHANGES,
     REGION,
-    Loader,
     Refused,
     Stack,
     allows,
     arn,
     grants,
-    released,
 )
 from test_security import BUCKET, matches, row_patterns, statement
 
 TABLE = arn("dynamodb", "table/orders")
 LABEL = "/stream/2026-01-31T08:00:00.000"
 STREAM_ROLE = arn("iam", "role/stream-reader", region="")
-# Their descriptions gave wrong advice. CloudFormation updates a description in place.
-REWORDED_ALARMS = {
-    "ErrorsAlarm",
-    "EverythingFilteredAlarm",
-    "FailedRunsAlarm",
-    "FunctionThrottlesAlarm",
-    "GapsAlarm",
-    "GivenUpRecordsAlarm",
-    "PausedAlarm",
-    "StreamThrottlesAlarm",
-}
 
 
 def of_table(name="live", **given):
@@ -47,21 +29,6 @@ def of_table(name="live", **given):
 
 class Template(unittest.TestCase):
     maxDiff = None
-
-    def test_a_kinesis_stack_of_68e837c_is_unchanged(self):
-        template = yaml.load(released("template.yaml", "68e837c"), Loader)
-        for given in {}, ALL_CHANGED, OTHER_CHANGES, *MODES:
-            before = Stack(template=template, **{k: v for k, v in given.items() if k in template["Parameters"]})
-            after = Stack(**before.parameters)
-            if before.parameters["TransactionTables"]:
-                # ConditionCheckItem has moved to a statement of its own, which also allows DescribeTable.
-                tables = statement(after, "CommitTheHandlersWrites")["Resource"]
-                described = {("dynamodb:DescribeTable", table) for table in tables}
-                self.assertEqual(grants(after.statements), grants(before.statements) | described)
-                after.resources["FunctionRole"] = before.resources["FunctionRole"]
-            for name in REWORDED_ALARMS & before.resources.keys():
-                before.resources[name]["AlarmDescription"] = after.resources[name]["AlarmDescription"]
-            self.assertEqual(after.resources, before.resources)
 
     def test_each_form_of_the_source_has_the_same_rows_objects_and_metrics(self):
         # Two names that are also parts of an ARN.

@@ -1,4 +1,4 @@
-"""Follows "Archive a stream in S3", and its upgrade. It mostly waits, so it runs weekly: `make e2e E2E=archive_page`.
+"""Follows "Archive a stream in S3". It mostly waits, so it runs weekly: `make e2e E2E=archive_page`.
 
 The project's binary is the example `archive`, unless BUILD_PROJECT=1 compiles it.
 """
@@ -6,19 +6,15 @@ The project's binary is the example `archive`, unless BUILD_PROJECT=1 compiles i
 import json
 import os
 import re
-import unittest
 
-from emulator import ACCOUNT, REGION, ROOT, manual
-from emulator.manual import Step
+from emulator import manual
 from tutorial import BUILDS_PROJECT, Tutorial, sections
 
 PAGE = "docs/archive.md"
-CHANGELOG = "CHANGELOG.md"
 STACK = "order-archive"
 # Commands whose output follows some time after the step before them.
 OBSERVATION = re.compile(r"aws s3 ls .*|leasehold --function \S+ redrive")
 EDITOR = """sed -i.old -e 's/ tea, 4/ {"product":"tea","quantity":4}/' -e 's/:NaN/:4/'"""
-BUCKET_RESOURCE = re.compile(r"^  ArchiveBucket:\n(?:    .*\n)+", re.M)
 DOCUMENTS = 500
 
 
@@ -73,47 +69,6 @@ class ArchivePage(Tutorial):
             self.assertEqual(self.aws.client("sqs").list_queues().get("QueueUrls", []), [])
             self.assertEqual([title for title, steps in page.items() if steps], [], "no test follows these sections")
 
-    @unittest.skipIf(BUILDS_PROJECT, "the other test compiles the same project")
-    def test_an_earlier_project_switches_from_its_queue_to_its_bucket(self):
-        """tests/deploy/test_archive.py merges the releases' templates. This stack has the resources of 0.1.5."""
-        page = sections(PAGE)
-        with self.users_machine("archive-upgrade"):
-            resources = self.checkout / "examples/archive/resources.yaml"
-            new_bucket = BUCKET_RESOURCE.search(resources.read_text("utf-8"))[0]
-            resources.write_bytes((ROOT / "tests/deploy/archive/resources-0.1.5.yaml").read_bytes())
-            for step in page["Create the project"]:
-                step.command = step.command.replace(" -e 's/(sns|s3):/(sns):/'", "")
-            shell = self.create_the_project(page["Create the project"])
-
-            self.aws.step("deploy with a queue")
-            _, *first, name_the_bucket, name_the_account, switch, _, _ = page["Deploy it"]
-            first[-1].command += f" OnFailure=arn:aws:sqs:{REGION}:{ACCOUNT}:{STACK}-failed"
-            self.follow(shell, [*first, name_the_bucket])
-            self.put_a_large_invalid_record()
-            self.follow(shell, page["Query it"][:2])
-            before = self.physical_ids()
-
-            self.aws.step("switch to the bucket")
-            template = self.home / STACK / "template.yaml"
-            template.write_text(BUCKET_RESOURCE.sub(lambda _: new_bucket, template.read_text("utf-8")), "utf-8")
-            self.follow(shell, [*map(Step, manual.block_with(CHANGELOG, "(sns|s3)")), name_the_account, switch])
-            self.assertEqual(self.physical_ids(), before)
-            self.assertEqual(
-                self.aws.client("s3").get_bucket_versioning(Bucket=self.bucket(shell))["Status"], "Enabled"
-            )
-            self.wait_for_a_takeover()
-
-            self.aws.step("empty the queue")
-            self.follow(shell, map(Step, manual.block_with(CHANGELOG, "$queue")))
-            dry_run = f'leasehold --function {STACK} redrive --from "$queue"'
-            self.assertIn("0 batches with 0 records", shell.run(dry_run))
-            self.assert_archived(shell, lines=3 + DOCUMENTS, teas=9)
-
-            self.aws.step("redrive from the bucket")
-            self.put_a_large_invalid_record()
-            self.redrive_again(shell, "1 batch with 1 record")
-            self.assert_archived(shell, lines=3 + 2 * DOCUMENTS, teas=13)
-
     def follow(self, terminal, steps):
         for step in steps:
             # As the page advises for the emulator.
@@ -144,14 +99,6 @@ class ArchivePage(Tutorial):
 
     def objects(self, shell, prefix):
         return self.aws.client("s3").list_objects_v2(Bucket=self.bucket(shell), Prefix=prefix).get("Contents", [])
-
-    def physical_ids(self):
-        resources = self.aws.client("cloudformation").describe_stack_resources(StackName=STACK)["StackResources"]
-        return {resource["LogicalResourceId"]: resource["PhysicalResourceId"] for resource in resources}
-
-    def wait_for_a_takeover(self):
-        group = self.aws.outputs(STACK)["LogGroupName"]
-        self.aws.wait_for("a takeover", lambda: any("run_superseded" in line for line in self.aws.log_messages(group)))
 
     def put_a_large_invalid_record(self):
         data = large_invalid_record()

@@ -10,11 +10,11 @@ import re
 import yaml
 
 import production
+import release
 import runs
 from emulator import ACCOUNT, ROOT, manual
-from frozen import PROJECT, Frozen
 from tutorial import Tutorial
-from upgrade_template import rendered
+from upgrade_template import PROJECT, rendered
 
 READER = "orders-reader"
 # A stack's name cannot have the package's underscore.
@@ -231,17 +231,19 @@ class Project(Deployments):
     def test_an_upgraded_project_keeps_its_function(self):
         with self.users_machine("upgraded"):
             self.generate()
-            earlier = rendered(Frozen().read(f"v0.1.9/{PROJECT}"), PACKAGE)
+            earlier = rendered(release.read(PROJECT), PACKAGE)
             self.readme.with_name("template.yaml").write_text(earlier, "utf-8")
-            self.shell.run(f"rm samconfig.yml && sam build && {self.deployment}")
-            self.order_and_run(PACKAGE)
+            self.shell.run(f"sam build && {self.deployment}")
+            self.order_and_run(STACK)
             before = self.physical_ids()
 
             self.aws.step("upgrade")
-            self.shell.run(command("docs/upgrading.md", "upgrade_template.py"))
-            self.shell.run("cp ../leasehold/samconfig.yml .")
+            # The script reads the history, which the copy of the checkout lacks.
+            history = release.git("rev-parse", "--absolute-git-dir").decode()
+            (self.checkout / ".git").write_text(f"gitdir: {history}", "utf-8")
+            self.assertIn("Merged", self.shell.run(command("docs/upgrading.md", "upgrade_template.py")))
             for step in manual.block_with("docs/upgrading.md", "cargo update"):
                 self.shell.run(step)
             self.assertEqual(self.physical_ids(), before)
-            self.order_and_run(PACKAGE)
+            self.order_and_run(STACK)
             self.assertEqual(self.sold(), 2)

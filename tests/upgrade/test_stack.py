@@ -1,0 +1,42 @@
+"""An update of the last release's stack replaces no resource: `make upgrade-stack`."""
+
+import unittest
+
+import yaml
+
+import release
+import runs
+from lifecycle import UNSCHEDULED, OnTheEmulator, replaced
+from stack import ALL_CHANGED, MODES, OF_A_TABLE, OTHER_CHANGES, PARAMETERS, TEMPLATE, Loader, Stack
+
+RELEASED = yaml.load(release.read("template.yaml"), Loader)
+
+
+def updated(stack):
+    """A stack keeps its parameters' values. SAM drops those that the new template lacks."""
+    return Stack(stack.name, **{key: value for key, value in stack.parameters.items() if key in PARAMETERS})
+
+
+class Templates(unittest.TestCase):
+    def test_each_resource_keeps_its_logical_id(self):
+        self.assertEqual(RELEASED["Resources"].keys() - TEMPLATE["Resources"].keys(), set())
+
+    def test_an_update_replaces_nothing_and_changes_no_setting(self):
+        for given in {}, ALL_CHANGED | {"ExistingLeaseTable": ""}, OTHER_CHANGES, OF_A_TABLE, *MODES:
+            before = Stack(template=RELEASED, **{key: given[key] for key in given.keys() & RELEASED["Parameters"]})
+            after = updated(before)
+            with self.subTest(given):
+                self.assertEqual(list(replaced(before, after)), [])
+                changed = dict(before.environment.items() - after.environment.items())
+                self.assertEqual(release.unexcused(changed), [], release.ADVICE)
+
+
+class Deployed(OnTheEmulator):
+    def test_the_stack_keeps_its_resources_and_positions(self):
+        old = Stack(template=RELEASED, **UNSCHEDULED)
+        self.assert_delivers(self.apply("create", old), runs.put_records(self.aws, "before"))
+        before = self.physical_ids(old)
+
+        outputs = self.apply("update", updated(old))
+        self.assertLessEqual(before.items(), self.physical_ids(old).items())
+        self.assert_delivers(outputs, runs.put_records(self.aws, "after"))
