@@ -102,7 +102,7 @@ def edited(text):
         (r"^(  TransactionTables:\n    Type: \w+\n    Default:) .+", r"\1 balances"),
         (r"^( +)(# )?(- dynamodb:PutItem)$", r"\1\3 # for the markers"),
         (r"^ +Variables:\n", r'\g<0>          DATABASE_URL: "{{resolve:secretsmanager:orders/database-url}}"\n'),
-        (r"^Resources:\n", r"\g<0>  Archive:\n    Type: AWS::S3::Bucket\n\n"),
+        (r"^Resources:\n", r"\g<0>  Archive:\n    Type: AWS::S3::Bucket\n    Properties: {}\n\n"),
     ]:
         text = project.replace_once(text, pattern, replacement)
     return text
