@@ -16,6 +16,10 @@ import release
 
 # The tests do not build these crates. Without them, rustc still checks each expression that has none of their types.
 ABSENT_CRATES = {"deadpool_postgres", "postgres_orders", "reqwest", "tokio_postgres", "tokio_postgres_rustls"}
+# An unknown trait after `dyn` would end rustc before it checks any function.
+ABSENT_TRAIT = "ToSql + "
+# Each program gets this error at its end, to show that rustc has got that far.
+CANARY = "\nfn last() { ().canary(); }\n"
 FENCED = re.compile(r"^ *```(\S*)\n(.*?)^ *```", re.M | re.S)
 RUST_BLOCKS = {"rust", "rust,no_run", "rust,test_harness"}
 
@@ -68,21 +72,25 @@ class Code(unittest.TestCase):
 
     def write(self, path, text):
         (self.folder / path).parent.mkdir(parents=True, exist_ok=True)
-        (self.folder / path).write_text(text, "utf-8")
+        (self.folder / path).write_text(text.replace(ABSENT_TRAIT, ""), "utf-8")
 
     def assert_compiles(self, path, origin, mode="--test"):
         """The changelog can excuse an error by the items that it names. If it names none, `origin` stands for it."""
+        root = (self.folder / path).with_name("checked.rs")
+        root.write_text((self.folder / path).read_text("utf-8") + CANARY, "utf-8")
         options = ["--edition=2024", "--crate-name=old", "--emit=metadata", "--error-format=json", "--cap-lints=allow"]
-        command = ["rustc", self.folder / path, mode, *options, "--out-dir", self.folder, *self.libraries]
+        command = ["rustc", root, mode, *options, "--out-dir", self.folder, *self.libraries]
         done = subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
         # The others only count the errors, or say that rustc has failed without reading the code.
         errors = [it for it in map(json.loads, done.stderr.splitlines()) if it["level"] == "error" and it["spans"]]
 
         with self.subTest(origin):
-            self.assertEqual(bool(errors), done.returncode != 0, done.stderr)
+            reported = set()
             for error in errors:
                 names = set(named_items(error["message"]) or [origin]) - ABSENT_CRATES
-                self.assertEqual(release.unexcused(names), [], f"{release.ADVICE}\n{error['rendered']}")
+                self.assertEqual(release.unexcused(names - {"canary"}), [], f"{release.ADVICE}\n{error['rendered']}")
+                reported |= names
+            self.assertTrue(reported, f"rustc has stopped early:\n{done.stderr}")
 
     def test_the_examples_compile(self):
         for path, text in self.examples.items():

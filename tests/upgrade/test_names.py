@@ -17,7 +17,7 @@ DEFINITIONS = {
     "outputs": ("template.yaml", r"^  (\w+):\n(?:    .*\n)*?    Value:"),
     "Terraform's variables and outputs": ("deploy/terraform/*.tf", r'^(?:variable|output) "(\w+)"'),
     "the CDK's props": ("deploy/cdk/*.ts", r"^  (?:public )?readonly (\w+)"),
-    "cargo's features": ("Cargo.toml", r"^([\w-]+) = \["),
+    "cargo's features, among the manifest's other lists": ("Cargo.toml", r"^([\w-]+) = \["),
 }
 
 
