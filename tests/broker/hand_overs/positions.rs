@@ -137,7 +137,7 @@ async fn the_choice_of_a_lane_is_frozen() {
 
 /// Both leave the attribute in place, and the checkpoint as it is.
 #[seeded::test]
-async fn an_older_tools_reset_or_an_older_owner_voids_them() {
+async fn another_writers_reset_or_lease_voids_them() {
     let shard = Shard::blocked().await;
     let counter = shard.scene.table.row(&shard.id).await.counter.unwrap();
     let reset = Change { counter: Edit::Set(counter + 1), ..Change::default() };
@@ -322,6 +322,6 @@ async fn a_blocked_range_includes_no_finished_record() {
         panic!("the shard is not blocked");
     };
     assert_eq!((&blocked["first"], &blocked["last"]), (&Value::text("2"), &Value::text("2")));
-    // An older release would take a greater size for consecutive records.
+    // An owner without lanes would take a greater size for consecutive records.
     assert_eq!(shard.scene.table.row(&shard.id).await.progress().attempts.unwrap().size, Some(1));
 }

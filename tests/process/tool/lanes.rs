@@ -101,7 +101,7 @@ async fn releasing_a_parked_key_keeps_the_positions() {
 
 /// That reset raises the counter, and leaves the attribute.
 #[tokio::test]
-async fn skip_revives_no_positions_after_an_older_tools_reset() {
+async fn skip_revives_no_positions_after_another_writers_reset() {
     let site = Site::blocked().await;
     let mut row = site.row().await;
     let counter = number(&row, "lease_counter").unwrap() + 1;

@@ -141,7 +141,7 @@ impl Dice {
             outages: self.one_in(3),
             invalid: self.rarely(4, &[Spread::Scattered(13), Spread::Stretches]),
             oversize: oversize.filter(|_| settings.has_transactions),
-            mixes_releases: false,
+            has_other_writers: false,
         }
     }
 }
@@ -198,7 +198,7 @@ impl Plan {
         if storm.is_imported {
             workload.shards = 1;
         }
-        storm.mixes_releases = settings.lanes > 1 && dice.0.bool();
+        storm.has_other_writers = settings.lanes > 1 && dice.0.bool();
         // With a size of 1 every record ends a batch, and in recovery often a page too.
         settings.batch_size = dice.pick(&[1, 2, 7, 7, 7, 20]);
         let mut plan = Self { seed, settings, workload, ..Self::default_stack() };

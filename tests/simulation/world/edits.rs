@@ -57,13 +57,13 @@ impl World {
         }
     }
 
-    /// Resets a free shard to its own checkpoint. An older tool raises the counter, and leaves the lanes' positions.
-    pub fn reset_with_older_tool(&mut self) {
+    /// Resets a free shard to its own checkpoint. That raises the counter, and leaves the lanes' positions.
+    pub fn reset_by_another_writer(&mut self) {
         let is_free = |state: &super::ShardState| {
             state.row.owner.is_none() && matches!(state.row.checkpoint, Some(Checkpoint::At(_)))
         };
         let Some(shard) = self.random_shard(is_free) else { return };
-        self.log(format!("an older tool resets shard {shard}"));
+        self.log(format!("another writer resets shard {shard}"));
         self.edit_row(shard, |row| {
             row.counter = row.counter.map(|counter| counter + 1);
             row.attempts = None;

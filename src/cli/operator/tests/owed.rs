@@ -91,7 +91,7 @@ async fn a_rewind_within_a_second_covers_what_the_run_replays() {
 }
 
 #[seeded::test]
-async fn times_that_an_older_tool_logged_are_rounded_too() {
+async fn times_that_were_logged_as_typed_are_rounded_too() {
     let payments = Payments::of("dynamodb:orders");
     let context = &payments.site.context;
     let start = ReplayStart::Since(payments.site.clock.wall() + Duration::from_millis(4_100));

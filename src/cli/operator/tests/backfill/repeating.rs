@@ -119,7 +119,7 @@ async fn a_delivery_continues_only_with_its_spool_and_its_position() {
     assert_fails(orders.backfill().await, Exit::Refused, "of another backfill");
 
     std::fs::rename(&aside, spool).unwrap();
-    // An older tool takes the backfill's pause for that of an interrupted reset.
+    // A reset that ignores the backfill's pause.
     orders.site.reset(&[], LATEST).await.unwrap();
     assert_fails(orders.backfill().await, Exit::Refused, "was moved or read");
 }

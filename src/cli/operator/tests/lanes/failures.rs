@@ -109,7 +109,7 @@ async fn failure_is_void_after_any_other_write() {
     lanes.run(20).await;
     assert!(lanes.status().await.lane_failure.is_some());
 
-    lanes.reset_with_older_tool().await;
+    lanes.reset_by_another_writer().await;
     assert!(lanes.status().await.lane_failure.is_none());
     let look = async {
         sleep(secs(2)).await;

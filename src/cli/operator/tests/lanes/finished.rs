@@ -74,7 +74,7 @@ async fn finished_records_are_marked_while_the_next_owner_would_skip_them() {
         lanes.put("o", "new");
         assert_eq!(lanes.marks(300, true).await, [&[false][..], &[true; 199], &[false]].concat());
 
-        lanes.reset_with_older_tool().await;
+        lanes.reset_by_another_writer().await;
         assert_eq!(lanes.marks(300, true).await, [false; 201]);
         let skips_all = Skips { records: 200, is_exact: true };
         assert_eq!(lanes.plan(ResetTo::After(sequences[299].clone())).await, (skips_all, false));

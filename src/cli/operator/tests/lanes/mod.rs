@@ -123,8 +123,8 @@ impl Lanes {
         self.site.table.update(&self.site.key(0), &Condition::Always, &change).await.unwrap();
     }
 
-    /// An older tool's reset to the same checkpoint raises the counter, and leaves the attributes that it does not know.
-    async fn reset_with_older_tool(&self) {
+    /// Another writer's reset to the same checkpoint raises the counter, and leaves the attributes that it does not know.
+    async fn reset_by_another_writer(&self) {
         let counter = Edit::Set(self.row().await.counter.unwrap() + 1);
         self.edit(Change { counter, attempts: Edit::Remove, ..Change::default() }).await;
     }

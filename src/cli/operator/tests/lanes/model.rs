@@ -106,7 +106,7 @@ impl History {
     async fn reset(&mut self) {
         let Some(Checkpoint::At(checkpoint)) = self.lanes.row().await.checkpoint else { return };
         match self.random.bool() {
-            true => self.lanes.reset_with_older_tool().await,
+            true => self.lanes.reset_by_another_writer().await,
             false => self.lanes.site.reset(&[0], ResetTo::After(checkpoint.clone())).await.unwrap(),
         }
         let replayed = self.records.iter().filter(|(sequence, _)| **sequence > checkpoint);

@@ -74,7 +74,7 @@ async fn release_leaves_the_blockage_and_the_size_of_its_batch() {
 #[seeded::test]
 async fn release_revives_no_void_positions() {
     let lanes = Lanes::blocked_with_parked_keys().await;
-    lanes.reset_with_older_tool().await;
+    lanes.reset_by_another_writer().await;
     lanes.release(&lanes.site.survey().await, "tea").await;
     assert_eq!(lanes.finish().await.len(), 200);
 }
@@ -82,12 +82,12 @@ async fn release_revives_no_void_positions() {
 /// Each reset comes after the release has read the row.
 #[seeded::test]
 async fn retried_release_undoes_no_reset() {
-    for (reset, replayed) in [("this tool", 200), ("older tool", 200), ("manual edit", 299)] {
+    for (reset, replayed) in [("this tool", 200), ("another writer", 200), ("manual edit", 299)] {
         let lanes = Lanes::blocked_with_parked_keys().await;
         let survey = lanes.site.survey().await;
         match reset {
             "this tool" => lanes.site.reset(&[0], ResetTo::After(100.into())).await.unwrap(),
-            "older tool" => lanes.reset_with_older_tool().await,
+            "another writer" => lanes.reset_by_another_writer().await,
             _ => {
                 let checkpoint = Edit::Set(Checkpoint::At(1.into()));
                 lanes.edit(Change { checkpoint, ..Change::default() }).await;
