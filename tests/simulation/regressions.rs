@@ -39,7 +39,6 @@ fn final_call_that_times_out_once_in_each_run_is_named() {
     plan.settings.on_failure = OnFailure::Discard;
     plan.settings.retries = Some(0);
     plan.settings.bisects = true;
-    plan.settings.parks = true;
     plan.settings.timeout_ms = Some(60_000);
     plan.settings.form = Form::Function;
     plan.workload.has_quiet_shard = true;

@@ -213,7 +213,10 @@ impl Plan {
         if settings.on_failure == OnFailure::None {
             settings.retries = None;
             settings.max_age_ms = None;
-            settings.parks = false;
+        }
+        settings.parks &= settings.on_failure == OnFailure::Queue;
+        if settings.parks {
+            settings.max_age_ms = None;
         }
         let has_windows = settings.tumbling_window_ms > 0;
         match settings.form {

@@ -80,7 +80,9 @@ const INDEPENDENT: &[Feature] = &[
 ];
 
 /// The other pairs that the reader refuses, or that have no meaning.
-const IMPOSSIBLE: [[&str; 2]; 8] = [
+const IMPOSSIBLE: [[&str; 2]; 10] = [
+    ["parking", "discard"],
+    ["parking", "age limit"],
     ["done_to", "transactions"],
     ["done_to", "tumbling windows"],
     ["each", "tumbling windows"],

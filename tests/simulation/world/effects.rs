@@ -100,11 +100,10 @@ impl World {
             return false;
         }
 
-        let parks = self.plan.settings.parks && batch.reason != GivenUp::RecordAgeExceeded;
         for id in ids {
             self.items[id].is_set_aside = true;
             self.take_effect(id, self.shards[shard].lease);
-            if parks {
+            if self.plan.settings.parks {
                 self.parked_keys.insert(self.items[id].key);
             }
         }
