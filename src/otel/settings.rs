@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use http::Uri;
+use http::{HeaderName, HeaderValue, Uri};
 
 use crate::handler::Propagators;
 use crate::util::limit::ConfigError;
@@ -124,6 +124,7 @@ impl Variables<'_> {
                 ));
             }
         }
+        self.check_headers(&self.name_of(signal, "HEADERS"));
         let timeout = self.number(&self.name_of(signal, "TIMEOUT"), DAY_MS);
         let path = (name == "OTEL_EXPORTER_OTLP_ENDPOINT").then(|| signal.to_ascii_lowercase());
         let Some(url) = url(endpoint.trim(), path.as_deref()) else {
@@ -137,6 +138,19 @@ impl Variables<'_> {
             url,
             timeout: Duration::from_millis(timeout.unwrap_or(DEFAULT_TIMEOUT_MS)),
         })
+    }
+
+    /// The SDK would leave out a malformed header, and the collector would then refuse each export without saying why.
+    fn check_headers(&mut self, name: &str) {
+        let Some(headers) = self.get(name) else { return };
+        let mut entries = headers.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+        if !entries.all(is_header) {
+            // Without the value, which holds credentials.
+            self.report(format!(
+                "{name} must have the form name=value, with commas between headers; a secret in OtelHeadersSecret must \
+                 be that plain text, and not JSON"
+            ));
+        }
     }
 
     fn one_of(&mut self, name: &str, allowed: &[&'static str]) -> Option<&'static str> {
@@ -178,6 +192,15 @@ impl Variables<'_> {
             self.report(format!("OTEL_TRACES_SAMPLER_ARG={ratio:?} must be a number from 0 to 1"));
         }
     }
+}
+
+/// Whether `entry` is `name=value`. A bare Base64 token is not, although it may end with `=`.
+fn is_header(entry: &str) -> bool {
+    let Some((name, value)) = entry.split_once('=') else { return false };
+    let value = value.trim();
+    HeaderName::try_from(name.trim()).is_ok()
+        && HeaderValue::try_from(value).is_ok()
+        && !matches!(value, "" | "=")
 }
 
 /// Parses an endpoint. The general endpoint is a base URL, to which `/v1/` and `signal` are appended.
@@ -270,6 +293,16 @@ mod tests {
     }
 
     #[test]
+    fn headers_may_have_spaces_escapes_and_padding() {
+        for headers in ["Authorization=Basic%20a2V5==", "a = Bearer key, b=2,\n", ""] {
+            assert!(
+                read(&[COLLECTOR, ("OTEL_EXPORTER_OTLP_HEADERS", headers)]).is_ok(),
+                "{headers}"
+            );
+        }
+    }
+
+    #[test]
     fn an_invalid_variable_is_reported_once_by_name() {
         for variable in [
             (ENDPOINT, "collector:4318"),
@@ -280,6 +313,12 @@ mod tests {
             ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
             ("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json"),
             ("OTEL_EXPORTER_OTLP_COMPRESSION", "zstd"),
+            ("OTEL_EXPORTER_OTLP_HEADERS", r#"{"api-key":"secret"}"#),
+            ("OTEL_EXPORTER_OTLP_HEADERS", r#"{"headers":"api-key=secret"}"#),
+            ("OTEL_EXPORTER_OTLP_HEADERS", "Authorization: Basic secret=="),
+            ("OTEL_EXPORTER_OTLP_HEADERS", "secret=="),
+            ("OTEL_EXPORTER_OTLP_HEADERS", "team=a\napi-key=secret"),
+            ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", "team=a,secret"),
             ("OTEL_EXPORTER_OTLP_TIMEOUT", "10s"),
             ("OTEL_EXPORTER_OTLP_CLIENT_KEY", "key.pem"),
             ("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE", "both"),

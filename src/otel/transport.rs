@@ -14,6 +14,7 @@ use http::header::CONTENT_LENGTH;
 use http::{Request, Response, Uri};
 use http_body::Body;
 use opentelemetry_http::{HttpClient, HttpError};
+use prost::Message;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -113,14 +114,40 @@ impl HttpClient for OtlpTransport {
             })
         };
         let result = self.runtime.spawn(sending).await?;
+        // The body is never logged, because it may echo a credential.
         match &result {
-            Ok(response) if response.status().is_success() => {}
-            // Not the body, which may echo a credential.
+            Ok(response) if response.status().is_success() => {
+                if let count @ 1.. = rejected(response.body()) {
+                    self.warn(
+                        &url,
+                        &format!("the collector rejected {count} spans or data points"),
+                    );
+                }
+            }
             Ok(response) => self.warn(&url, &format!("HTTP status {}", response.status())),
             Err(error) => self.warn(&url, &causes(&**error)),
         }
         result
     }
+}
+
+/// The response to an export. OTLP gives spans and metrics the same field numbers.
+#[derive(Message)]
+struct ExportResponse {
+    #[prost(message, optional, tag = "1")]
+    partial_success: Option<PartialSuccess>,
+}
+
+#[derive(Message)]
+struct PartialSuccess {
+    #[prost(int64, tag = "1")]
+    rejected: i64,
+}
+
+/// How many spans or data points a successful response rejects.
+fn rejected(body: &[u8]) -> i64 {
+    let partial = ExportResponse::decode(body).ok().and_then(|response| response.partial_success);
+    partial.map_or(0, |partial| partial.rejected)
 }
 
 async fn send(

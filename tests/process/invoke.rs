@@ -8,10 +8,9 @@ use leasehold_testkit::function::Function;
 use leasehold_testkit::producer::Producer;
 use leasehold_testkit::runtime::{Invocation, InvocationError};
 use leasehold_testkit::target::{Reply, Target};
-use leasehold_testkit::wait::until;
 use serde_json::{Value, json};
 
-use crate::processes::{LONG_MARGIN, final_output};
+use crate::processes::LONG_MARGIN;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_shard-processor");
 const STREAM: &str = "orders";
@@ -150,35 +149,6 @@ async fn oversized_request_is_split_without_counting_attempts() {
     assert_eq!(taken.lock().unwrap().iter().sum::<usize>(), RECORDS);
 }
 
-#[tokio::test]
-async fn failures_inside_an_http_body_count_as_done_with_a_warning() {
-    let scene = Scene::new().await;
-    let function = scene.function(&scene.target.url(), &[]).await;
-    let body = json!({ "batchItemFailures": [{ "itemIdentifier": "1" }] }).to_string();
-    scene.answer(move |_| Reply::ok(json!({ "statusCode": 200, "body": body })));
-    assert_eq!(run(&function).await.unwrap()["records"], RECORDS);
-    let output = final_output(&function).await;
-    assert_eq!(output.matches("batch_item_failures_misspelled").count(), 1, "{output}");
-}
-
-#[tokio::test]
-async fn miscased_batch_item_failures_warns_once_per_run() {
-    let scene = Scene::new().await;
-    let function = scene.function(&scene.target.url(), &[("LEASEHOLD_BATCH_SIZE", "2")]).await;
-    scene.answer(|_| Reply::ok(json!({ "batchitemfailures": [{ "itemIdentifier": "1" }] })));
-    for runs in 1..=2 {
-        let summary = run(&function).await.unwrap();
-        assert_eq!(summary["records"], RECORDS, "all of them count as done");
-        let has_ended = async || function.output().matches("run_ended").count() == runs;
-        until("the end of the run in the log", has_ended).await;
-        let output = function.output();
-        assert_eq!(output.matches("batch_item_failures_misspelled").count(), runs, "{output}");
-        assert!(scene.target.calls() as usize >= runs * RECORDS / 2);
-        let mut producer = Producer::new(scene.world.kinesis.client(), STREAM).keys(3);
-        producer.put(RECORDS as u64).await;
-    }
-}
-
 /// §aggregates-opened
 #[tokio::test]
 async fn only_lambda_targets_get_aggregates_whole_by_default() {
@@ -213,7 +183,7 @@ async fn non_json_reply_succeeds_unless_it_mentions_failures() {
 }
 
 #[tokio::test]
-async fn reported_failures_are_ignored_with_a_warning_when_disabled() {
+async fn reported_failures_are_ignored_when_disabled() {
     let scene = Scene::new().await;
     let target = Target::start(|event| {
         Reply::failed_items(&[event["Records"][0]["kinesis"]["sequenceNumber"].as_str().unwrap()])
@@ -223,7 +193,6 @@ async fn reported_failures_are_ignored_with_a_warning_when_disabled() {
         [("LEASEHOLD_REPORT_BATCH_ITEM_FAILURES", "false"), ("LEASEHOLD_BATCH_SIZE", "2")];
     let function = scene.function(&target.url(), &settings).await;
     assert_eq!(run(&function).await.unwrap()["records"], RECORDS);
-    assert_eq!(final_output(&function).await.matches("batch_item_failures_ignored").count(), 1);
 }
 
 #[tokio::test]

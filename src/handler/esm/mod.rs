@@ -107,7 +107,8 @@ impl<F> Esm<F> {
 ///
 /// **The reply** may be of any type, including `()`. It is interpreted as by [`LambdaTarget`](super::LambdaTarget):
 /// `batchItemFailures` names the failed records, and an identifier that is empty, missing or not in the event fails the
-/// whole event. So does an error or a panic. A [`Diagnostic`] whose `error_type` is `LeaseholdUnavailable`,
+/// whole event. So does an error, a panic, or a reply that reports a failure in another way, such as a `statusCode` of 500.
+/// A [`Diagnostic`] whose `error_type` is `LeaseholdUnavailable`,
 /// `LeaseholdThrottled` or `LeaseholdInvalid` acts as [`HandlerError::unavailable`], [`HandlerError::throttled`] or
 /// [`HandlerError::invalid`].
 ///

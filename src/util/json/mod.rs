@@ -20,8 +20,10 @@ mod text;
 
 #[cfg(feature = "cli")]
 pub(crate) use self::compact::compact;
+#[cfg(feature = "lambda-target")]
+pub(crate) use self::paced::members;
 #[cfg(any(feature = "lambda-target", feature = "esm"))]
-pub(crate) use self::paced::{leading_elements, members};
+pub(crate) use self::paced::{leading_elements, read_members};
 pub(crate) use self::part::{elements, member, name_like, text};
 pub(crate) use self::reader::{JsonReader, Token};
 pub(crate) use self::text::{RawText, Text};

@@ -39,24 +39,38 @@ impl<'a> PacedReader<'a> {
 }
 
 /// Like [`member`](super::member) for each of `names`, in one pass.
+#[cfg(any(test, feature = "lambda-target"))]
 pub(crate) async fn members<'a, const N: usize>(
     json: &'a [u8],
     names: [&str; N],
 ) -> Result<[Option<&'a [u8]>; N], NotJson> {
-    let mut paced = PacedReader::new(json);
     let mut found = [None; N];
+    read_members(json, &names, &mut found).await?;
+    Ok(found)
+}
+
+/// Like `members`, but if `json` is invalid, `found` still has the members before the fault. A member that contains
+/// the fault gets all the remaining text.
+pub(crate) async fn read_members<'a, const N: usize>(
+    json: &'a [u8],
+    names: &[&str; N],
+    found: &mut [Option<&'a [u8]>; N],
+) -> Result<(), NotJson> {
+    let mut paced = PacedReader::new(json);
     if let Some(Token::ObjectStart) = paced.reader.next()? {
         while let Some(Token::Name(other)) = paced.reader.next()? {
-            let value = paced.skip().await?;
-            let is_other = |name: &&str| other.cmp(name).is_some_and(|order| order.is_eq());
-            if let Some(index) = names.iter().position(is_other) {
-                found[index] = Some(value);
+            let start = paced.reader.offset();
+            let value = paced.skip().await;
+            if let Some(index) = names.iter().position(|name| other.is(name)) {
+                found[index] = Some(value.unwrap_or_else(|_| json[start..].trim_ascii_start()));
             }
+            value?;
         }
     }
-    paced.leave(0).await?;
-    paced.reader.finish()?;
-    Ok(found)
+    if paced.reader.depth() > 0 {
+        paced.leave(0).await?;
+    }
+    paced.reader.finish()
 }
 
 /// At `most` so many leading elements of `json`, and the number of all. `None` if it is not an array.

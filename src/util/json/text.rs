@@ -39,6 +39,15 @@ impl<'a> RawText<'a> {
         self.has_escapes || self.bytes.contains(&byte)
     }
 
+    /// Faster than [`Self::cmp`], because most names differ in length.
+    #[cfg(any(feature = "lambda-target", feature = "esm"))]
+    pub(crate) fn is(self, name: &str) -> bool {
+        match self.has_escapes {
+            true => self.text().is_some_and(|text| text.equals(name)),
+            false => self.bytes == name.as_bytes(),
+        }
+    }
+
     /// Compares with `other` by characters. May return `None` if it is not valid Unicode.
     pub(crate) fn cmp(self, other: &str) -> Option<Ordering> {
         if self.has_escapes {

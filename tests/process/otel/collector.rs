@@ -10,8 +10,12 @@ use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::serve::ListenerExt;
 use leasehold_testkit::wait::until;
-use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::collector::metrics::v1::{
+    ExportMetricsPartialSuccess, ExportMetricsServiceRequest, ExportMetricsServiceResponse,
+};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value};
 use opentelemetry_proto::tonic::metrics::v1::{
     HistogramDataPoint, Metric, metric, number_data_point,
@@ -30,6 +34,8 @@ pub enum Behaviour {
     /// Refuses connections.
     Down,
     Unauthorized,
+    /// Answers 200, but rejects three spans or points of each export.
+    RejectsSome,
 }
 
 #[derive(Clone)]
@@ -167,13 +173,27 @@ async fn serve(
             Behaviour::Unauthorized => StatusCode::UNAUTHORIZED,
             _ => StatusCode::OK,
         };
-        (status, [("content-type", "application/x-protobuf")])
+        (status, [("content-type", "application/x-protobuf")], response(behaviour, uri.path()))
     };
     let router = Router::new().fallback(move |uri, headers, sent| {
         let receive = receive.clone();
         async move { receive(uri, headers, sent).await }
     });
     axum::serve(listener, router).await.unwrap();
+}
+
+fn response(behaviour: Behaviour, path: &str) -> Vec<u8> {
+    if behaviour != Behaviour::RejectsSome {
+        return Vec::new();
+    }
+    // A collector's message may echo a credential.
+    let error_message = "invalid for hunter2".to_owned();
+    if path == "/v1/traces" {
+        let partial = ExportTracePartialSuccess { rejected_spans: 3, error_message };
+        return ExportTraceServiceResponse { partial_success: Some(partial) }.encode_to_vec();
+    }
+    let partial = ExportMetricsPartialSuccess { rejected_data_points: 3, error_message };
+    ExportMetricsServiceResponse { partial_success: Some(partial) }.encode_to_vec()
 }
 
 fn point(metric: Metric) -> Option<(String, Point)> {

@@ -332,6 +332,11 @@ async fn a_collector_that_rejects_exports_fails_no_run() {
     assert_harmless(Behaviour::Unauthorized, "60000", "401").await;
 }
 
+#[tokio::test]
+async fn a_collector_that_rejects_part_of_an_export_is_logged() {
+    assert_harmless(Behaviour::RejectsSome, "60000", "rejected 3 spans or data points").await;
+}
+
 /// How many threads of the process belong to the export. Only Linux lists them; elsewhere this is 0.
 fn export_threads(function: &Function) -> usize {
     let tasks = std::fs::read_dir(format!("/proc/{}/task", function.pid())).into_iter().flatten();

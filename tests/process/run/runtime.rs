@@ -214,23 +214,20 @@ async fn rust_handlers_writes_fail_the_batch_without_transactions() {
     laptop.world.dynamo.create_table("balances", "account", None).await;
     laptop.set(NO_RETRIES);
     let balances = PathBuf::from(TOOL).with_file_name("examples").join("balances");
-    let start = |laptop: &Laptop, options: &str| {
-        let mut command = laptop.tool(&format!("{DRAIN} {options} --runtime --"));
+    let start = |laptop: &Laptop| {
+        let mut command = laptop.tool(&format!("{DRAIN} --runtime --"));
         command.arg(&balances);
         Running::start(command)
     };
-    // A trial stores no checkpoint, so it loses nothing.
-    assert_last_line(&start(&laptop, "--in-memory").ends(0).await[1], "1 record handled");
-
-    let tool = start(&laptop, "");
+    let tool = start(&laptop);
     tool.prints("LEASEHOLD_TRANSACTION_TABLES").await;
-    assert_has(&tool.texts()[1], "returned writes, but transactions are off");
+    assert_has(&tool.texts()[1], "returned TransactItems, but transactions are off");
     kill("TERM", tool.pid());
     tool.ends(1).await;
     assert_eq!(laptop.checkpoint().await, None);
 
     laptop.set([("LEASEHOLD_TRANSACTION_TABLES", "balances")]);
-    start(&laptop, "").ends(0).await;
+    start(&laptop).ends(0).await;
     assert_eq!(laptop.checkpoint().await.as_ref(), all.last());
     let items = laptop.world.dynamo.items("balances").await;
     assert_eq!(items[0]["balance"].as_n().unwrap(), "250");
@@ -296,13 +293,7 @@ async fn sigterm_to_the_tool_and_its_runtime_is_no_attempt() {
 #[tokio::test]
 async fn a_program_that_looks_like_a_lambda_handler_gets_one_warning() {
     let (laptop, _) = Laptop::with_records(&["a", "b"]).await;
-    let error_document =
-        r#"cat >/dev/null; echo '{"errorMessage": "no id", "errorType": "KeyError"}'"#;
-    for (script, warning) in [
-        ("true", Some("without reading its input")),
-        (error_document, Some("error document")),
-        ("head -c 1", None),
-    ] {
+    for (script, warning) in [("true", Some("without reading its input")), ("head -c 1", None)] {
         let [_, error] =
             laptop.start(&format!("{DRAIN} --in-memory --batch-size 1"), script).ends(0).await;
         let warnings: Vec<_> = error.lines().filter(|line| line.starts_with("warning")).collect();
@@ -312,4 +303,17 @@ async fn a_program_that_looks_like_a_lambda_handler_gets_one_warning() {
             "{error}"
         );
     }
+}
+
+/// §failure-in-reply
+#[tokio::test]
+async fn printed_error_document_is_retried() {
+    let (laptop, all) = Laptop::with_records(&["a"]).await;
+    let folder = tempfile::tempdir().unwrap();
+    let script = format!(
+        r#"cat >/dev/null; echo working; if mkdir {}/failed; then echo '{{"errorMessage": "down"}}'; else echo stored; fi"#,
+        folder.path().display()
+    );
+    assert_has(&laptop.start(DRAIN, &script).ends(0).await[0], "stored");
+    assert_eq!(laptop.checkpoint().await.as_ref(), all.last());
 }

@@ -29,6 +29,20 @@ async fn misplaced_failure_keeps_the_batch() {
     }
 }
 
+/// §failure-in-reply
+#[tokio::test]
+async fn server_error_or_error_document_keeps_the_batch() {
+    for reply in [json!({ "statusCode": 500 }), json!({ "errorMessage": "down" })] {
+        let incident = replying(reply).await;
+        let error = incident.run(APPLY, 1).await;
+        assert_eq!(incident.storage().documents.len(), 1);
+
+        incident.end_faults();
+        incident.run(advised(&error, "if the handler is wrong"), 0).await;
+        assert_eq!(incident.applied().await, [1, 2]);
+    }
+}
+
 #[tokio::test]
 async fn misplaced_failure_beside_writes_commits_nothing() {
     let reply = json!({ "TransactItems": [], "batchItemFailure": [{ "itemIdentifier": "2" }] });
