@@ -352,6 +352,7 @@ async fn nothing_is_exported_when_disabled_or_misconfigured() {
         (("OTEL_SDK_DISABLED", "true"), 0),
         ((ENDPOINT, ""), 0),
         (("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"), 1),
+        (("OTEL_EXPORTER_OTLP_HEADERS", r#"{"api-key":"hunter2"}"#), 1),
     ] {
         let function = function(&world).envs([(ENDPOINT, collector.url.as_str()), variable]);
         let function = function.spawn().await;
@@ -360,6 +361,7 @@ async fn nothing_is_exported_when_disabled_or_misconfigured() {
         assert_eq!((export_threads(&function), collector.exports().len()), (0, 0), "{variable:?}");
         let logged = events(&function, "otel_settings_invalid");
         assert_eq!(logged.len(), errors, "{variable:?}");
+        assert!(!function.output().contains("hunter2"));
         assert!(logged.iter().all(|line| line["error"].as_str().unwrap().contains(variable.0)));
     }
 }
