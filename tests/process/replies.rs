@@ -10,7 +10,7 @@ use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::target::{Reply, Target};
 use serde_json::{Value, json};
 
-use crate::processes::{BINARY, LONG_MARGIN, STREAM, TABLE, put, world};
+use crate::processes::{BINARY, LONG_MARGIN, STREAM, TABLE, WHOLE_BATCHES, put, world};
 
 const TRANSACTIONS: (&str, &str) = ("LEASEHOLD_TRANSACTION_TABLES", "counts");
 const WINDOWS: (&str, &str) = ("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", "900");
@@ -36,6 +36,7 @@ async fn reader(world: &World, target: &Target, settings: &[(&str, &str)]) -> Fu
         ("LEASEHOLD_POLL_MS", "200"),
         ("AWS_ENDPOINT_URL_LAMBDA", &target.url()),
         LONG_MARGIN,
+        WHOLE_BATCHES,
     ]);
     reader.envs(settings.iter().copied()).spawn().await
 }
