@@ -131,7 +131,7 @@ async fn lease_is_renewed_every_3_s_and_released_with_its_checkpoint() {
     assert_eq!(row.checkpoint.map(|at| at.to_string()), summary.shards[0].checkpoint);
     assert_eq!((summary.records, summary.reason), (10, Reason::Deadline));
     assert_eq!(summary.shards[0].outcome, Outcome::Released);
-    assert_eq!(summary.lease_writes, 1 + writes.len() as u64, "plus one write to the stream's row");
+    assert_eq!(summary.lease_writes, 2 + writes.len() as u64, "plus two to the new stream's row");
 }
 
 /// §one-write
@@ -142,7 +142,7 @@ async fn write_count_is_independent_of_record_count() {
     scene.put(&shard, 0..100_000);
     let summary = scene.noting(Position::TrimHorizon).run(scene.once()).await.unwrap();
     assert_eq!(summary.records, 100_000);
-    assert!(summary.lease_writes <= 3, "{}", summary.lease_writes);
+    assert_eq!(summary.lease_writes, 4, "an acquisition, a release, and two to the stream's row");
 }
 
 #[seeded::test]
@@ -271,8 +271,8 @@ async fn catch_up_over_100_quiet_shards_makes_few_calls() {
     let expected = [("describe", 1), ("iterator", 100), ("list_shards", 1), ("records", 200)];
     assert_eq!(calls.into_iter().collect::<Vec<_>>(), expected);
     assert_eq!(
-        summary.lease_writes, 201,
-        "an acquisition and a release each, and the stream's row"
+        summary.lease_writes, 202,
+        "an acquisition and a release each, and two writes to the new stream's row"
     );
 }
 

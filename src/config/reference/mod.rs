@@ -354,3 +354,12 @@ fn setting_a_documented_default_changes_nothing() {
         }
     }
 }
+
+/// No other test sets these two through their variables.
+#[test]
+fn standby_and_pace_reads_have_an_effect() {
+    let config = |setting| format!("{:?}", read(setting).unwrap());
+    for setting in [("STANDBY", "true"), ("PACE_READS", "false")] {
+        assert_ne!(config(Some(setting)), config(None), "{setting:?}");
+    }
+}

@@ -86,7 +86,8 @@ async fn idle_run_makes_only_the_expected_calls() {
         // One read to open the stream, one before the first acquisition, and one every 4.5 s of the
         // 55 to check for a pause (§pause).
         assert_eq!(take("reads of the stream's row"), 2 + 12);
-        assert_eq!(take("opens of the stream's row") as u64, opens);
+        // The first run stores the stream's identity, and then how it is consumed.
+        assert_eq!(take("opens of the stream's row") as u64, 2 * opens);
         assert!(table.is_empty(), "{table:?}");
     }
 }

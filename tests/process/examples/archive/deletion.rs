@@ -19,7 +19,7 @@ async fn deletion_warns_unless_the_bucket_is_versioned() {
     let keys = site.keys("data/").await;
     assert_eq!(keys.len(), 1);
 
-    // As 0.1.5 created it.
+    // The bucket keeps no versions yet.
     let printed = site.delete_on_a_terminal(&start, "", 1).await;
     assert!(printed.contains(WARNING) && printed.contains("Nothing was deleted"), "{printed}");
     assert_eq!(site.keys("data/").await, keys);

@@ -160,7 +160,7 @@ async fn archive_uses_no_attempt_in_an_outage_of_s3() {
 #[ignore = "needs moto and DuckDB (Python): make test-all"]
 async fn archive_takes_invalid_records_from_a_repeated_redrive_once() {
     let mut site = Site::open("redrive").await;
-    // As in a project of 0.1.6.
+    // A queue in place of the project's bucket.
     site.on_failure = queue("archive-redrive").await.arn;
     for _ in 0..2 {
         site.put_invalid().await;
@@ -252,7 +252,7 @@ async fn archive_is_not_rebuilt_from_inside_a_longer_window() {
     let keys = site.keys("data/").await;
     for has_metadata in [true, false] {
         if !has_metadata {
-            // As 0.1.5 wrote it.
+            // A stored object may have no metadata.
             let copy = site.s3.copy_object().copy_source(format!("{}/{}", site.bucket, keys[0]));
             let copy = copy.bucket(&site.bucket).key(&keys[0]);
             copy.metadata_directive("REPLACE".into()).send().await.unwrap();
