@@ -44,8 +44,8 @@ pub struct Esm<F> {
 }
 
 impl<F> Esm<F> {
-    /// Sets whether `batchItemFailures` in a reply is read, like the ESM's `ReportBatchItemFailures`. If `false`, every
-    /// call that returns `Ok` succeeds. The default is `LEASEHOLD_REPORT_BATCH_ITEM_FAILURES`, or `true` if that is
+    /// Sets whether `batchItemFailures` in a reply is read, like the ESM's `ReportBatchItemFailures`. If `false`, no
+    /// reply reports a failure. The default is `LEASEHOLD_REPORT_BATCH_ITEM_FAILURES`, or `true` if that is
     /// not set.
     #[must_use]
     pub fn report_batch_item_failures(mut self, report: bool) -> Self {
