@@ -163,7 +163,7 @@ const SETTINGS: &[SettingDoc] = &[
         "`true`, `false`",
         Is("true"),
         "Read `batchItemFailures` in the [replies](reference/formats.md#the-reply) of `lambda:` and \
-         `esm` handlers. If `false`, every call without an error succeeds.",
+         `esm` handlers. If `false`, no reply reports a failure.",
     ),
     number(
         &MAXIMUM_RETRY_ATTEMPTS,
