@@ -26,6 +26,7 @@ const ACCOUNT = "123456789012";
 const FOREIGN_STREAM = "arn:aws:kinesis:eu-west-1:111122223333:stream/orders";
 const KEY = `arn:aws:kms:us-east-1:${ACCOUNT}:key/1`;
 const LATEST = { startingPosition: lambda.StartingPosition.LATEST };
+const DISCARDING = { ...LATEST, reader: { onFailure: "discard" } };
 
 const folder = mkdtempSync(join(tmpdir(), "leasehold-cdk-"));
 after(() => rmSync(folder, { recursive: true }));
@@ -88,6 +89,7 @@ test("the mapping's props become parameters, and another account's stream keeps 
     maxBatchingWindow: Duration.seconds(2),
     parallelizationFactor: 3,
     maxRecordAge: Duration.hours(1),
+    reader: { onFailure: "discard" },
     bisectBatchOnError: true,
     enabled: false,
     filters: [lambda.FilterCriteria.filter({ data: { type: lambda.FilterRule.isEqual("buy") } })],
@@ -107,8 +109,37 @@ test("the mapping's props become parameters, and another account's stream keeps 
     ScheduleState: "DISABLED",
     Filter: JSON.stringify({ Filters: [{ Pattern: '{"data":{"type":["buy"]}}' }] }),
     OnFailure: "discard",
-    ReportBatchItemFailures: "false",
     NotifyOnRecovery: "false",
+  });
+});
+
+test("a list of failures is read unless the props turn that off, and nothing is discarded unasked", () => {
+  for (const [reportBatchItemFailures, expected] of [[undefined, "true"], [true, "true"], [false, "false"]] as const) {
+    const stack = newStack();
+    const { reader } = connect(stack, { ...LATEST, reportBatchItemFailures, retryAttempts: -1 });
+    const byDefault = reader.template.getParameter("ReportBatchItemFailures").default;
+    assert.equal(parameters(stack).ReportBatchItemFailures ?? byDefault, expected);
+    assert.equal(parameters(stack).OnFailure, undefined);
+  }
+});
+
+test("each stream needs its ARN, if one has", () => {
+  const stack = newStack();
+  const [first, second] = [new Stream(stack, "First"), new Stream(stack, "Second")];
+  const refunds = FOREIGN_STREAM.replace("orders", "refunds");
+  const cases: [streamName: string, streamArn: string, isRefused: boolean][] = [
+    ["orders,refunds", FOREIGN_STREAM, true],
+    ["orders", refunds, true],
+    ["orders,refunds", `${refunds},${FOREIGN_STREAM}`, false],
+    [`${first.streamName},orders`, FOREIGN_STREAM, true],
+    [`${first.streamName},${second.streamName}`, first.streamArn, true],
+    [`${first.streamName},${second.streamName}`, `${first.streamArn},${second.streamArn}`, false],
+    [`${first.streamName},orders`, `${first.streamArn},${FOREIGN_STREAM}`, false],
+    ["orders,refunds", new CfnParameter(stack, "Arns").valueAsString, false],
+  ];
+  cases.forEach(([streamName, streamArn, isRefused], index) => {
+    const reader = new Leasehold(stack, `Reader${index}`, { ...files, handlerSetting: "count", streamName, streamArn });
+    assert.deepEqual(reader.node.validate().map((problem) => problem.includes("streamArn lacks")), isRefused ? [true] : [], `case ${index}`);
   });
 });
 
@@ -174,7 +205,11 @@ test("wrong props fail the synthesis by name", () => {
     [{ startingPosition: lambda.StartingPosition.AT_TIMESTAMP }, /startingPositionTimestamp/],
     [{ ...LATEST, batchSize: 0 }, /batchSize cannot be "0". Expected: a whole number from 1 to 10000/],
     [{ ...LATEST, batchSize: 1.5 }, /batchSize/],
-    [{ ...LATEST, maxRecordAge: Duration.seconds(59) }, /maximumRecordAgeInSeconds/],
+    [{ ...DISCARDING, maxRecordAge: Duration.seconds(59) }, /maximumRecordAgeInSeconds cannot be "59"/],
+    [{ ...LATEST, retryAttempts: 0 }, /reader: \{ onFailure: "discard" \}/],
+    [{ ...LATEST, maxRecordAge: Duration.hours(1) }, /reader: \{ onFailure: "discard" \}/],
+    [{ ...LATEST, reader: { parkFailingKeys: true, onFailure: "discard" } }, /Give a bucket in onFailure/],
+    [{ ...LATEST, maxRecordAge: Duration.hours(1), reader: { parkFailingKeys: true, onFailure: "arn:aws:s3:::failed" } }, /Set no age limit/],
     [{ ...LATEST, tumblingWindow: Duration.minutes(16) }, /tumblingWindowInSeconds cannot be "960"/],
     [{ ...LATEST, tumblingWindow: Duration.minutes(1), parallelizationFactor: 2 }, /parallelizationFactor must be 1/],
     [{ ...LATEST, provisionedPollerConfig: { minimumPollers: 1, maximumPollers: 2 } }, /provisionedPollerConfig/],
@@ -297,7 +332,7 @@ test("the mapping's numbers and durations may come from a parameter", () => {
   const number = new CfnParameter(stack, "Given", { type: "Number" }).valueAsNumber;
   const duration = Duration.seconds(number);
   const numbers = { batchSize: number, parallelizationFactor: number, retryAttempts: number };
-  connect(stack, { ...LATEST, ...numbers, maxRecordAge: duration, maxBatchingWindow: duration, tumblingWindow: duration });
+  connect(stack, { ...DISCARDING, ...numbers, maxRecordAge: duration, maxBatchingWindow: duration, tumblingWindow: duration });
   assertParameters(stack, {
     BatchSize: number,
     ParallelizationFactor: number,

@@ -57,13 +57,19 @@ pub struct DestinationArn {
     text: Arc<str>,
 }
 
-/// The error for a string that is not a destination's ARN.
+/// The error for a string that is not a destination's ARN, or not the id of a bucket's owner.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{0:?} is not a destination: give the ARN of an SQS queue (arn:aws:sqs:REGION:ACCOUNT:NAME), an SNS \
-     topic (arn:aws:sns:REGION:ACCOUNT:NAME) or an S3 bucket (arn:aws:s3:::NAME)"
-)]
-pub struct InvalidDestination(String);
+#[error("{0}")]
+pub struct InvalidDestination(pub(super) String);
+
+impl InvalidDestination {
+    fn of_arn(text: &str) -> Self {
+        Self(format!(
+            "{text:?} is not a destination: give the ARN of an SQS queue (arn:aws:sqs:REGION:ACCOUNT:NAME), an SNS \
+             topic (arn:aws:sns:REGION:ACCOUNT:NAME) or an S3 bucket (arn:aws:s3:::NAME)"
+        ))
+    }
+}
 
 impl DestinationArn {
     /// Parses an ARN, a queue's URL or `s3://BUCKET`. Surrounding white space is ignored.
@@ -81,7 +87,7 @@ impl DestinationArn {
         };
         match service {
             Some(service) => Ok(Self { service, text: arn.into() }),
-            None => Err(InvalidDestination(text.to_owned())),
+            None => Err(InvalidDestination::of_arn(text)),
         }
     }
 
@@ -90,7 +96,7 @@ impl DestinationArn {
     pub(super) fn parse_as(service: Service, text: &str) -> Result<Self, InvalidDestination> {
         Self::parse(text).and_then(|arn| match arn.service == service {
             true => Ok(arn),
-            false => Err(InvalidDestination(text.to_owned())),
+            false => Err(InvalidDestination::of_arn(text)),
         })
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{PARALLELIZATION_FACTOR, ReadSettings, Subscription};
 use crate::handler::ErasedHandler;
 use crate::lease::LeaseStore;
+use crate::record::position::Position;
 use crate::util::limit::{InvalidSetting, Limit};
 
 pub(crate) const TUMBLING_WINDOW: Limit =
@@ -34,6 +35,14 @@ pub(crate) struct TumblingSettings {
 impl TumblingSettings {
     pub(crate) fn is_on(&self) -> bool {
         !self.length.is_zero()
+    }
+
+    /// Rounds a time down to the start of its window, whose result would otherwise lack the earlier records.
+    pub(crate) fn align(&self, start: Position) -> Position {
+        match start {
+            Position::AtTimestamp(time) => Position::AtTimestamp(time.rounded_down(self.length)),
+            Position::Latest | Position::TrimHorizon => start,
+        }
     }
 
     /// The reasons why this handler or this store cannot be used with these settings.

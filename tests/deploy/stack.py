@@ -191,7 +191,7 @@ CHANGES = [
     {"MaximumRetryAttempts": 2},
     {"MaximumRecordAgeInSeconds": 3600},
     {"BisectBatchOnFunctionError": "true"},
-    {"ParkFailingKeys": "true"},
+    {"ParkFailingKeys": "true", "MaximumRecordAgeInSeconds": -1},
     {"ReportBatchItemFailures": "false"},
     {"StreamArn": f"{arn('kinesis', 'stream/orders')},{arn('kinesis', 'stream/refunds')}"},
     {"EnhancedFanOut": "true", "PollMs": 300},
@@ -245,7 +245,7 @@ CHANGES = [
 ALL_CHANGED = {key: value for change in CHANGES for key, value in change.items()}
 # What ALL_CHANGED leaves out, because it removes resources or excludes another change.
 OTHER_CHANGES = {"Monitoring": "lean", "CrashRecovery": "false", "TargetTimeoutMs": 3000, "RelayMs": 140000,
-                 "OnFailure": "arn:aws:s3:::failed", "OnFailureBucketOwner": ACCOUNT,
+                 "OnFailure": "arn:aws:s3:::failed", "OnFailureBucketOwner": ACCOUNT, "MaximumRecordAgeInSeconds": 3600,
                  "OtelEndpoint": "http://localhost:4318", "LayerArn": arn("lambda", "layer:collector:1"),
                  "OtelHeadersSecret": "otlp/headers"}
 # Ways to read and to handle records that exclude one another, or some of the changes above.

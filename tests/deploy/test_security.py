@@ -57,11 +57,12 @@ class SharedResources(unittest.TestCase):
             deleting = statement(Stack(TumblingWindowInSeconds=60, **given), "DeleteWindowState")
             self.assertEqual(row_patterns(deleting), [f"{name}:window/*" for name in names])
 
-    def test_a_bucket_must_belong_to_the_owner_if_one_is_given(self) -> None:
-        self.assertNotIn("Condition", statement(Stack(OnFailure=BUCKET), "StoreFailedBatches"))
-        stack = Stack(OnFailure=BUCKET, OnFailureBucketOwner=ACCOUNT)
-        expected = {"StringEquals": {"s3:ResourceAccount": ACCOUNT}}
-        self.assertEqual(statement(stack, "StoreFailedBatches")["Condition"], expected)
+    def test_a_bucket_must_belong_to_its_owner_or_else_to_this_account(self) -> None:
+        for given, owner in ({}, ACCOUNT), ({"OnFailureBucketOwner": "111122223333"}, "111122223333"):
+            stack = Stack(OnFailure=BUCKET, **given)
+            self.assertEqual(statement(stack, "StoreFailedBatches")["Condition"], {"StringEquals": {"s3:ResourceAccount": owner}})
+            self.assertEqual(stack.environment["LEASEHOLD_ON_FAILURE_BUCKET_OWNER"], owner)
+        self.assertNotIn("LEASEHOLD_ON_FAILURE_BUCKET_OWNER", Stack(OnFailure=arn("sqs", "failed")).environment)
 
 
 class Handlers(unittest.TestCase):

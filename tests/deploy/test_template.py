@@ -124,6 +124,8 @@ class Rules(unittest.TestCase):
             {"MaximumRecordAgeInSeconds": 60},
             {"MaximumRecordAgeInSeconds": 59, "OnFailure": "discard"},
             {"ParkFailingKeys": "true"},
+            {"ParkFailingKeys": "true", "OnFailure": "discard"},
+            {"ParkFailingKeys": "true", "OnFailure": "arn:aws:s3:::failed", "MaximumRecordAgeInSeconds": 3600},
             {"OnFailureKmsKeyArn": arn("kms", "key/1")},
             {"OnFailureKmsKeyArn": arn("kms", "key/1"), "OnFailure": "discard"},
             {"TransactionTables": "balances", "ParallelizationFactor": 2},

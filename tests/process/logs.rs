@@ -102,17 +102,6 @@ async fn each_run_logs_the_version() {
 }
 
 #[tokio::test]
-async fn bucket_without_an_expected_owner_warns_once() {
-    for (owner, warnings) in [("", 1), ("123456789012", 0)] {
-        let settings =
-            [("LEASEHOLD_ON_FAILURE", "s3://failed"), ("LEASEHOLD_ON_FAILURE_BUCKET_OWNER", owner)];
-        let log = log_of_two_runs(&settings).await;
-        let count = |event: &str| log.iter().filter(|line| line["event"] == event).count();
-        assert_eq!((count("bucket_owner_not_set"), count("run_ended")), (warnings, 2), "{log:?}");
-    }
-}
-
-#[tokio::test]
 async fn lean_monitoring_logs_alarm_values_but_publishes_no_metrics() {
     let log = log_of_two_runs(&[("LEASEHOLD_MONITORING", "lean")]).await;
     assert_eq!(log.iter().filter(|line| line["SuccessfulRuns"] == 1).count(), 2, "{log:?}");

@@ -114,12 +114,96 @@ async fn parked_key_without_a_destination_blocks_the_shard() {
     let broker = scene.noting(HORIZON);
     let error = broker.run(Run::lasting(secs(30))).await.unwrap_err().to_string();
     assert!(
-        error.contains("`leasehold parked`") && error.contains("LEASEHOLD_ON_FAILURE"),
+        error.contains("`leasehold parked --release`") && error.contains("LEASEHOLD_ON_FAILURE"),
         "{error}"
     );
     assert_eq!(scene.notes.of(&bad), ["a"]);
     assert_eq!(scene.notes.of(&good).len(), 3);
     assert_eq!(scene.table.checkpoint(&bad).await.as_deref(), Some("1"));
+}
+
+/// A shard on which `13` fails, followed by healthy records of its key `a` and of the key `b`.
+fn with_a_bad_record() -> Scene {
+    let scene = Scene::new(1);
+    for (key, text) in [("a", "13"), ("b", "14"), ("a", "15"), ("b", "16")] {
+        scene.stream.put(&scene.shard(0), key, text).unwrap();
+    }
+    scene
+}
+
+#[seeded::test]
+async fn parking_is_refused_with_an_age_limit_or_discard() {
+    type Mistake = fn(Subscription) -> Subscription;
+    let mistakes: [(Mistake, &str); 2] = [
+        (|it| it.maximum_record_age(secs(60)), "set no age limit"),
+        (|it| it.on_failure(Discard), "name a bucket"),
+    ];
+    for (mistake, remedy) in mistakes {
+        let scene = with_a_bad_record();
+        let letters = Letters::default();
+        let parking =
+            subscription(&letters).batch_size(1).maximum_retry_attempts(0).park_failing_keys(true);
+        let broker = |it| scene.broker().subscribe(it, failing_on(&scene.notes, &["13"]));
+        let error = broker(mistake(parking.clone())).run(scene.once()).await.unwrap_err();
+        assert!(matches!(error, Error::Config(_)) && error.to_string().contains(remedy), "{error}");
+
+        broker(parking).run(scene.once()).await.unwrap();
+        assert_eq!(scene.notes.take(), ["14", "16"]);
+        let kept = [("13", GivenUp::RetryAttemptsExhausted), ("15", GivenUp::KeyParked)];
+        assert_eq!(letters_in_order(&letters), kept.map(|(text, why)| (text.to_owned(), why)));
+    }
+}
+
+/// The key `a` is parked from an earlier deployment, and its record is past the age limit.
+#[seeded::test]
+async fn no_limit_discards_the_records_of_a_parked_key() {
+    for lanes in [1, 10] {
+        let scene = Scene::new(1);
+        let shard = scene.shard(0);
+        scene.stream.put(&shard, "a", "old").unwrap();
+        let parked = Edit::Set(["a".to_owned()].into());
+        scene.table.edit(&shard, Change { parked, ..Change::default() }).await;
+        sleep(secs(120)).await;
+        scene.stream.put(&shard, "a", "new").unwrap();
+        let letters = Letters::default();
+        let keeping =
+            subscription(&letters).parallelization_factor(NonZeroUsize::new(lanes).unwrap());
+        let discarding = keeping
+            .clone()
+            .on_failure(Discard)
+            .maximum_retry_attempts(0)
+            .maximum_record_age(secs(60));
+
+        let broker = scene.broker().subscribe(discarding, scene.notes.handler());
+        let error = broker.run(Run::lasting(secs(200))).await.unwrap_err().to_string();
+        assert!(error.contains("name a bucket") && error.contains("parked --release"), "{error}");
+
+        scene.broker().subscribe(keeping, scene.notes.handler()).run(scene.once()).await.unwrap();
+        let kept = ["old", "new"].map(|text| (text.to_owned(), GivenUp::KeyParked));
+        assert_eq!(letters_in_order(&letters), kept);
+        assert!(scene.notes.take().is_empty());
+    }
+}
+
+/// A service's run has no deadline, so it must notice the release itself.
+#[seeded::test]
+async fn release_unblocks_a_discarding_run() {
+    let scene = with_a_bad_record();
+    let shard = scene.shard(0);
+    let parked = Edit::Set(["a".to_owned()].into());
+    scene.table.edit(&shard, Change { parked, ..Change::default() }).await;
+    let discarding = Subscription::new(name()).start_at(HORIZON).on_failure(Discard);
+    let broker = scene.broker().subscribe(discarding, scene.notes.handler());
+    let release = async {
+        sleep(secs(5)).await;
+        assert!(scene.notes.take().is_empty());
+        scene.table.edit_held_row(&shard, released(&scene.table.row(&shard).await)).await;
+    };
+    let (summary, ()) = tokio::join!(broker.run(Run::lasting(secs(120))), release);
+    assert_eq!(summary.unwrap().given_up, 0);
+    let mut handled = scene.notes.take();
+    handled.sort();
+    assert_eq!(handled, ["13", "14", "15", "16"]);
 }
 
 /// A key is parked only once its record is written. Otherwise the next run would report that record

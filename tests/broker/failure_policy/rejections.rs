@@ -30,7 +30,7 @@ async fn rejected_calls_fail_the_run_without_giving_up_records() {
     let shard = scene.shard(0);
     scene.put(&shard, 1..=20);
     let subscription = || {
-        let subscription = Subscription::new(name()).start_at(HORIZON).on_failure(Discard);
+        let subscription = subscription(&Letters::default());
         subscription.maximum_retry_attempts(0).bisect_batch_on_error(true).park_failing_keys(true)
     };
     let sizes = Sizes::default();

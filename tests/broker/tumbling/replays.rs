@@ -86,6 +86,18 @@ async fn replay_from_a_windows_start_has_the_same_records() {
 }
 
 #[seeded::test]
+async fn start_inside_a_window_gives_its_whole_result() {
+    for start in [61, 65, 119] {
+        let inside = || minutes().start_at(Position::AtTimestamp(EPOCH + secs(start)));
+        // With a hand-over after the last record, the checkpoint must prevail over the rounded start.
+        for hand_over in 0..=ARRIVALS.len() {
+            let found = results(&ARRIVALS, hand_over, Fate::Handled, inside).await;
+            assert_eq!(found, ["60: first late last"], "{start}, {hand_over}");
+        }
+    }
+}
+
+#[seeded::test]
 async fn late_record_opens_no_earlier_window_on_a_quiet_shard() {
     for fate in [Fate::Filtered, Fate::Invalid] {
         for hand_over in 0..=1 {

@@ -71,7 +71,7 @@ async fn lambda() -> String {
 }
 
 /// S3's reply to a part of a nonexistent upload. moto returns an internal error there.
-async fn s3() -> String {
+pub(super) async fn s3() -> String {
     let part = async |uri: Uri| {
         assert!(uri.query().unwrap().contains("uploadId="), "an object would be stored");
         (StatusCode::NOT_FOUND, "<Error><Code>NoSuchUpload</Code></Error>")
@@ -145,7 +145,11 @@ async fn check_tries_every_call_and_names_all_denials() {
     let tool = Tool::of(&world).with("AWS_ENDPOINT_URL", Moto::shared().url());
     let (tool, queue) = (tool.with("AWS_ENDPOINT_URL_S3", s3().await), queue("checked").await);
     for arn in [queue.arn.clone(), topic("checked", &queue).await, "arn:aws:s3:::checked".into()] {
-        assert!(tool.ok(&format!("check --on-failure {arn}")).await.contains("likely"));
+        assert!(
+            tool.ok(&format!("check --on-failure {arn} --bucket-owner {ACCOUNT}"))
+                .await
+                .contains("likely")
+        );
     }
     tool.fails(&format!("check --on-failure {}", missing_queue()), 3, "not found").await;
     assert!(queue.bodies().await.is_empty());
@@ -179,7 +183,7 @@ async fn check_tries_the_bucket_prefix_that_the_function_uses() {
         false => (StatusCode::FORBIDDEN, "<Error><Code>AccessDenied</Code></Error>"),
     };
     let (world, s3) = (world(1).await, serve(axum::Router::new().fallback(part)).await);
-    let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_S3", s3);
+    let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_S3", s3).with(BUCKET_OWNER, ACCOUNT);
     tool.ok("check --on-failure arn:aws:s3:::failed --namespace blue").await;
     tool.fails("check --on-failure arn:aws:s3:::failed --namespace red", 4, "s3:PutObject").await;
 }

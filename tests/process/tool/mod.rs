@@ -47,6 +47,7 @@ use std::process::{Command, Stdio};
 
 use leasehold_testkit::World;
 use leasehold_testkit::child;
+use leasehold_testkit::moto::ACCOUNT;
 use leasehold_testkit::producer::Producer;
 use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::wait::{self, within};
@@ -55,6 +56,8 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::command_line::{for_shell, words};
 use crate::processes::{STREAM, TABLE, appending, world};
+
+const BUCKET_OWNER: &str = "LEASEHOLD_ON_FAILURE_BUCKET_OWNER";
 
 const SHARD: &str = "shardId-000000000000";
 

@@ -156,7 +156,7 @@ async fn the_reset_of_a_recreated_stream_warns_of_receipts_that_can_still_be_red
 async fn copying_batches_with_receipts_to_a_file_warns_and_asks() {
     let (failed, bucket) = (Failed::with(&[]).await, bucket("receipted").await);
     let tool = failed.tool.clone().with("AWS_ENDPOINT_URL_S3", Moto::shared().url());
-    let tool = tool.with("LEASEHOLD_ON_FAILURE", &bucket.arn);
+    let tool = tool.with("LEASEHOLD_ON_FAILURE", &bucket.arn).with(BUCKET_OWNER, ACCOUNT);
     tool.ok("skip 0").await;
     let line = format!("redrive --apply --handler jsonl:{}", failed.file("copy"));
     if cfg!(target_os = "linux") {

@@ -2,9 +2,15 @@
 
 use axum::routing::get;
 use axum::{Json, Router};
+use leasehold_testkit::function::Function;
+use leasehold_testkit::moto::Moto;
+use leasehold_testkit::target::{Reply, Target};
 use serde_json::json;
 
+use super::input::s3;
 use super::*;
+use crate::moto_destinations::bucket;
+use crate::processes::{LONG_MARGIN, binary, secs};
 
 const CHECK: &str = "--function reader check";
 
@@ -197,4 +203,48 @@ async fn check_approves_only_timeouts_that_fit_into_a_run() {
         let setting = (timeouts[1] * 1_000).to_string();
         assert_eq!(timeout_warnings(&world, timeouts, &setting).await, "");
     }
+}
+
+#[tokio::test]
+async fn check_fails_for_a_ready_made_reader_without_a_table() {
+    let world = world(1).await;
+    let variables = json!({"LEASEHOLD_STREAMS": STREAM, "LEASEHOLD_HANDLER": "count"});
+    let tool = for_function(&world, variables).await;
+    tool.fails(&format!("{CHECK} --table {TABLE}"), 2, "LEASEHOLD_TABLE is missing").await;
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn bucket_gets_no_record_until_its_owner_is_named() {
+    let world = world(1).await;
+    let records = put(&world, 3).await;
+    let bucket = bucket("without-owner").await;
+    let target = Target::start(|_: Value| Reply::function_error("ValueError", "wrong")).await;
+    let tool = Tool::of(&world)
+        .with("AWS_ENDPOINT_URL_S3", Moto::shared().url())
+        .with("AWS_ENDPOINT_URL_LAMBDA", target.url())
+        .with("LEASEHOLD_START_AT", "trim_horizon")
+        .with("LEASEHOLD_STOP_WHEN_CAUGHT_UP", true)
+        .with("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0)
+        .with("LEASEHOLD_ON_FAILURE", &bucket.arn);
+    let run = async |tool: &Tool| {
+        let reader = Function::builder(binary()).envs(tool.0.clone()).envs([LONG_MARGIN]);
+        let reader = reader.env("LEASEHOLD_HANDLER", "lambda:handler").spawn().await;
+        reader.invoke(Invocation::default().within(secs(900))).await
+    };
+
+    let missing = "LEASEHOLD_ON_FAILURE_BUCKET_OWNER is missing";
+    let error = run(&tool).await.unwrap_err();
+    assert!(
+        error.error_type.contains("Configuration") && error.message.contains(missing),
+        "{error}"
+    );
+    tool.fails("run --no-follow -- false", 2, missing).await;
+    let checking = tool.clone().with("AWS_ENDPOINT_URL_S3", s3().await);
+    checking.fails("check", 2, "the new template supplies it").await;
+    assert!(bucket.objects().await.is_empty());
+
+    let tool = tool.with(BUCKET_OWNER, ACCOUNT);
+    run(&tool).await.unwrap();
+    assert_eq!(sequences(&tool.exported("").await), records);
 }

@@ -50,7 +50,7 @@ async fn credential_process_gets_time_for_one_code() {
     let (tool, _config) = with_profiles(&world);
     put(&world, 1).await;
     let bucket = serve(Router::new().fallback(async |_object: String| ())).await;
-    let tool = tool.with("AWS_ENDPOINT_URL_S3", bucket);
+    let tool = tool.with("AWS_ENDPOINT_URL_S3", bucket).with(BUCKET_OWNER, ACCOUNT);
     let give_up = "run --since trim_horizon --no-follow --retries 0 --on-failure arn:aws:s3:::failed -- false";
     let answer = async |tool: Tool, line| {
         let mut process = waiting_for_a_code(&tool, line).await;

@@ -52,6 +52,7 @@ impl Stacks {
                 .with("LEASEHOLD_HANDLER", "lambda:handler")
                 .with("LEASEHOLD_START_AT", "trim_horizon")
                 .with("LEASEHOLD_ON_FAILURE", destination)
+                .with(BUCKET_OWNER, ACCOUNT)
                 .with("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0)
                 .with("LEASEHOLD_STOP_WHEN_CAUGHT_UP", true)
         });

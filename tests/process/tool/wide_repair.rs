@@ -88,6 +88,7 @@ async fn parking_tool(world: &World, objects: &Objects, target: &Target) -> Tool
         .with("LEASEHOLD_HANDLER", "lambda:handler")
         .with("LEASEHOLD_START_AT", "trim_horizon")
         .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed")
+        .with(BUCKET_OWNER, ACCOUNT)
         .with("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0)
         .with("LEASEHOLD_PARK_FAILING_KEYS", true)
 }

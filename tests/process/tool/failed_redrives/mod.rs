@@ -122,6 +122,7 @@ impl Incident {
             .with("AWS_ENDPOINT_URL_LAMBDA", lambda.url())
             .with("LEASEHOLD_HANDLER", "lambda:worker")
             .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed")
+            .with(BUCKET_OWNER, ACCOUNT)
             .with("PATH", format!("{}:/usr/bin:/bin", binaries.display()))
             .with("TMPDIR", folder.path().display())
             .with("VISUAL", "sed -i.old -e 's/?$//'");

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use leasehold::time::Timestamp;
 use leasehold_testkit::function::Function;
-use leasehold_testkit::moto::Moto;
+use leasehold_testkit::moto::{ACCOUNT, Moto};
 use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::streams::Table;
 use leasehold_testkit::target::{Reply, Target};
@@ -23,6 +23,7 @@ use crate::processes::{
     LONG_MARGIN, STREAM, TABLE, binary, final_output, lost_leases, now_ms, secs, set_page_size,
     world,
 };
+use crate::tool::BUCKET_OWNER;
 use crate::tool::{SHARD, Tool};
 
 /// What a sequence of changes amounts to. A change is `{"key": "a", "value": 1}`, or has a null value to delete.
@@ -141,6 +142,9 @@ impl Site {
     pub(super) fn go_to_production(&mut self, on_failure: &str) {
         self.set("AWS_ENDPOINT_URL", Moto::shared().url());
         self.set("LEASEHOLD_ON_FAILURE", on_failure);
+        if on_failure.contains(":s3:") {
+            self.set(BUCKET_OWNER, ACCOUNT);
+        }
         self.set("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 10);
         self.set("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", true);
     }

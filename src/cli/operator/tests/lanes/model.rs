@@ -22,7 +22,7 @@ const SIGHTS: [&str; 5] = [
 ];
 
 /// Notes what it is given among the handled records.
-struct SetAside(Arc<Mutex<Vec<String>>>);
+pub(super) struct SetAside(pub(super) Arc<Mutex<Vec<String>>>);
 
 impl Destination for SetAside {
     async fn put(&self, batch: &FailedBatch) -> Result<(), DestinationError> {

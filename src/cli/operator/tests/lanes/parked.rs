@@ -1,11 +1,13 @@
 //! The release of a parked key keeps the lanes' positions, and revives none (§lane-positions, §parked-keys).
 
+use super::model::SetAside;
 use super::*;
 use crate::cli::operator::{leases, pause};
 
 impl Lanes {
     async fn run_parking(&self, seconds: u64) {
-        let subscription = self.subscription().maximum_retry_attempts(0).on_failure(crate::Discard);
+        let subscription =
+            self.subscription().maximum_retry_attempts(0).on_failure(SetAside(Arc::default()));
         assert!(self.run_with(subscription.park_failing_keys(true), self.handler(), seconds).await);
     }
 
