@@ -42,7 +42,7 @@ def edited_by(script, template):
 
 def overrides(text):
     """The parameters of the page's deployment that has `text`."""
-    words = command(text).partition("--parameter-overrides")[2].replace("$bucket", BUCKET).replace("$account", ACCOUNT)
+    words = command(text).partition("--parameter-overrides")[2].replace("$bucket", BUCKET)
     return dict(word.split("=", 1) for word in shlex.split(words))
 
 

@@ -65,8 +65,7 @@ const SETTINGS: &[SettingDoc] = &[
         "TABLE",
         "a name or an ARN",
         Unset,
-        "The lease table. Without it, leases and checkpoints are kept in memory, and only one process \
-         can read.",
+        "The lease table, which is required on Lambda. Without it, checkpoints are kept in one process's memory.",
     ),
     text(
         "NAMESPACE",
@@ -92,8 +91,8 @@ const SETTINGS: &[SettingDoc] = &[
         "START_AT",
         "`latest`, `trim_horizon` (or `earliest`), a [time](#times)",
         Is("latest"),
-        "Where shards without a checkpoint start. A time more than a minute ahead of the service's clock \
-         is rejected.",
+        "Where shards without a checkpoint start. A time is rounded down to its tumbling window's start, and \
+         rejected if more than a minute ahead of the service's clock.",
     ),
     text(
         "UNTIL",
@@ -186,7 +185,8 @@ const SETTINGS: &[SettingDoc] = &[
         "PARK_FAILING_KEYS",
         "`true`, `false`",
         Is("false"),
-        "After a record is given up, [its key's later records follow it](handlers.md#a-handler-that-overwrites).",
+        "After a record is given up, [its key's later records follow it](handlers.md#a-handler-that-overwrites). \
+         Refused with `discard` or an age limit.",
     ),
     text(
         "ON_FAILURE",
@@ -199,8 +199,8 @@ const SETTINGS: &[SettingDoc] = &[
         "ON_FAILURE_BUCKET_OWNER",
         "an AWS account id",
         Unset,
-        "The account that must own the on-failure bucket (`ExpectedBucketOwner`). See \
-         [why](reference/security.md#the-on-failure-bucket).",
+        "The account that [must own](reference/security.md#the-on-failure-bucket) the on-failure bucket. \
+         Required without a stack.",
     ),
     number(&POLL, Is("1000"), "The interval between reads of an idle shard."),
     text(
