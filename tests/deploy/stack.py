@@ -185,7 +185,7 @@ CHANGES = [
     {"Filter": '{"data": {"type": ["buy"]}}'},
     {"Deaggregate": "true"},
     {"OnFailure": "arn:aws:s3:::failed"},
-    {"OnFailureBucketOwner": ACCOUNT},
+    {"OnFailureBucketOwner": "111122223333"},
     {"OnFailure": arn("sqs", "failed"), "OnFailureBucketOwner": ""},
     {"OnFailureKmsKeyArn": arn("kms", "key/of-the-queue")},
     {"MaximumRetryAttempts": 2},

@@ -20,7 +20,7 @@ enum Fate {
 }
 
 /// Unlike `Discard`, it counts as keeping records, so an invalid one is set aside at once.
-struct Queue;
+pub(super) struct Queue;
 
 impl Destination for Queue {
     async fn put(&self, _: &FailedBatch) -> Result<(), DestinationError> {

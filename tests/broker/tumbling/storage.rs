@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use leasehold::Aggregate;
 use leasehold::lease::Edit;
-use leasehold::{Aggregate, Discard};
 use leasehold_testkit::seed;
 use tokio::time::timeout;
 
+use super::replays::Queue;
 use super::*;
 use crate::support::warnings::Warnings;
 
@@ -136,7 +137,7 @@ async fn parked_key_keeps_state_and_checkpoint_in_step() {
     site.put("a x b");
     // Without a destination, the parked record blocks the shard.
     site.broker(minutes(), site.calls.handler(0)).run(Run::lasting(secs(30))).await.unwrap_err();
-    let broker = site.broker(minutes().on_failure(Discard), site.calls.handler(0));
+    let broker = site.broker(minutes().on_failure(Queue), site.calls.handler(0));
     broker.run(Run::lasting(secs(150))).await.unwrap();
     assert_eq!(site.calls.results(), ["0: a b"]);
 }
