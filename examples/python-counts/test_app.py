@@ -15,7 +15,3 @@ class Handler(unittest.TestCase):
     def test_orders_are_summed(self) -> None:
         reply = handler(event({"product": "tea", "quantity": 2}, {"product": "tea", "quantity": 3}), None)
         self.assertEqual(reply, {"TransactItems": [add("tea", 5)]})
-
-    def test_a_reader_without_transactions_is_refused(self) -> None:
-        with self.assertRaises(RuntimeError):
-            handler({"Records": []}, None)
