@@ -147,8 +147,8 @@ impl Variables<'_> {
         if !entries.all(is_header) {
             // Without the value, which holds credentials.
             self.report(format!(
-                "{name} must have the form name=value, with commas between headers; a secret in OtelHeadersSecret must \
-                 be that plain text, and not JSON"
+                "{name} must have the form name=value, with commas between headers; in OtelHeadersSecret, store \
+                 that as plain text, and not as JSON"
             ));
         }
     }
