@@ -11,8 +11,6 @@ COPY --from=build /service /usr/local/bin/leasehold-service
 USER 65534:65534
 # Without the threshold glibc keeps the memory of large pages that are done with.
 ENV HEALTH_ADDRESS=0.0.0.0:8080 MALLOC_MMAP_THRESHOLD_=1048576 MALLOC_TRIM_THRESHOLD_=8388608
-# A service's run has no deadline, so a call that never returns would otherwise hold its shard for ever.
-ENV LEASEHOLD_TARGET_TIMEOUT_MS=900000
 EXPOSE 8080
 HEALTHCHECK --interval=15s --timeout=3s CMD ["curl", "-fsS", "http://127.0.0.1:8080/health"]
 # No shell in between: it would not pass SIGTERM on.
