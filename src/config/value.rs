@@ -8,7 +8,7 @@ use crate::subscription::READ_SHARE;
 use crate::time::{InvalidTime, Timestamp};
 
 /// A record filter.
-pub(super) fn filter(text: &str) -> Result<Filter, String> {
+pub(crate) fn filter(text: &str) -> Result<Filter, String> {
     Filter::parse(text).map_err(|error| error.to_string())
 }
 

@@ -101,7 +101,7 @@ impl Node {
 
 impl Child {
     /// Whether it requires only absences, and so matches a missing value.
-    fn denies(&self) -> bool {
+    pub(super) fn denies(&self) -> bool {
         match self {
             Self::Rules(_) => false,
             Self::Absent => true,

@@ -133,8 +133,23 @@ fn a_payload_that_is_not_one_json_value_is_unreadable() {
     let on_data = filter(r#"{"data": {"n": [1]}}"#);
     let other_key = filter(r#"{"partitionKey": ["other"], "data": {"n": [1]}}"#);
     let or_key = filter(r#"{"$or": [{"data": {"n": [1]}}, {"partitionKey": ["key-1"]}]}"#);
-    for payload in [&b"\x1f\x8b\x08\0"[..], b"{\"n\": 1}\n{\"n\": 1}\n", b"text", b""] {
-        assert_eq!(on_data.verdict(&record(payload)), Verdict::Unreadable);
+    let undecided: [&[u8]; 9] = [
+        b"\x1f\x8b\x08\0",
+        b"\x78\x9c\xab\x56",
+        b"\x78\x01\xab\x56",
+        b"{\"n\": 1}\n{\"n\": 1}\n",
+        b"{\"n\": 1, \"x\": NaN}",
+        b" [ { \"n\": 1 }, ",
+        b"{\"n\": 1",
+        b"{'n': 1}",
+        b"\xef\xbb\xbf{\"n\": 1}",
+    ];
+    let dropped: [&[u8]; 7] =
+        [b"text", b"", b"[INFO] {\"n\": 1}", b"{user} left", b"x^2", b"\x08\x1d\x12\x01\xff", b"\x0a\x02ab"];
+    for payload in undecided.into_iter().chain(dropped) {
+        let verdict = on_data.verdict(&record(payload));
+        assert_eq!(matches!(verdict, Verdict::Undecided(_)), undecided.contains(&payload), "{payload:?}");
+        assert_eq!(verdict == Verdict::Unreadable, dropped.contains(&payload), "{payload:?}");
         assert_eq!(other_key.verdict(&record(payload)), Verdict::NotMatched);
         assert_eq!(or_key.verdict(&record(payload)), Verdict::Matched);
     }

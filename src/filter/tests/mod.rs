@@ -3,6 +3,7 @@
 mod eventbridge;
 mod properties;
 mod reference;
+mod refusals;
 mod strange;
 
 use serde_json::json;

@@ -30,6 +30,8 @@ pub(crate) struct BackfillSettings {
     pub(crate) key_names: Vec<String>,
     pub(crate) view_type: String,
     pub(crate) filter: Option<Filter>,
+    /// The flaws in `filter` that do not refuse the stream.
+    pub(crate) filter_warnings: Vec<String>,
     /// The setting that `filter` was parsed from.
     pub(crate) filter_text: Option<String>,
     pub(crate) batch_size: usize,

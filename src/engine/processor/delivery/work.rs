@@ -9,7 +9,7 @@ use crate::engine::processor::item::Items;
 use crate::engine::renewal::watermark::Mark;
 use crate::handler::{Batch, ErasedHandler};
 use crate::lease::Attempts;
-use crate::record::Record;
+use crate::record::{Record, kpl};
 use crate::report::problem::Problem;
 
 /// The failure of the last handler call.
@@ -23,7 +23,7 @@ pub(crate) struct Failed {
 pub(crate) struct Work {
     marks: Vec<Mark>,
     whole: Batch,
-    /// Set if this batch's only record is a KPL aggregate that cannot be unpacked. It holds the reason.
+    /// Set if this batch's only record fails without a call. It holds the reason.
     broken: Option<Box<str>>,
     /// The number of leading records that are done or given up.
     finished: usize,
@@ -136,6 +136,12 @@ impl Work {
 
     pub(crate) fn broken(&self) -> Option<&str> {
         self.broken.as_deref()
+    }
+
+    /// Why the filter cannot read this batch's only record. It keeps every aggregate, so a broken one is none of these.
+    pub(crate) fn undecided(&self) -> Option<&str> {
+        let reason = self.broken()?;
+        if self.whole.iter().any(kpl::is_aggregate) { None } else { Some(reason) }
     }
 
     /// The current part as a separate batch.

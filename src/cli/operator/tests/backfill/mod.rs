@@ -114,6 +114,7 @@ impl Orders {
             key_names: vec!["id".to_owned()],
             view_type: "NEW_AND_OLD_IMAGES".to_owned(),
             filter: None,
+            filter_warnings: Vec::new(),
             filter_text: None,
             accepts_filled_views: false,
             accepts_emptied_tables: false,
