@@ -26,6 +26,10 @@ impl Severity {
 
     /// The severity and the wording for a condition on a path that leads to no value.
     pub(super) fn of_missing_value(asks_for_absence: bool) -> (Self, &'static str) {
-        if asks_for_absence { (Self::Doubt, "always matches") } else { (Self::Mistake, "can never match") }
+        if asks_for_absence {
+            (Self::Doubt, "always matches")
+        } else {
+            (Self::Mistake, "can never match")
+        }
     }
 }

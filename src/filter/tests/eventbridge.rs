@@ -144,11 +144,22 @@ fn a_payload_that_is_not_one_json_value_is_unreadable() {
         b"{'n': 1}",
         b"\xef\xbb\xbf{\"n\": 1}",
     ];
-    let dropped: [&[u8]; 7] =
-        [b"text", b"", b"[INFO] {\"n\": 1}", b"{user} left", b"x^2", b"\x08\x1d\x12\x01\xff", b"\x0a\x02ab"];
+    let dropped: [&[u8]; 7] = [
+        b"text",
+        b"",
+        b"[INFO] {\"n\": 1}",
+        b"{user} left",
+        b"x^2",
+        b"\x08\x1d\x12\x01\xff",
+        b"\x0a\x02ab",
+    ];
     for payload in undecided.into_iter().chain(dropped) {
         let verdict = on_data.verdict(&record(payload));
-        assert_eq!(matches!(verdict, Verdict::Undecided(_)), undecided.contains(&payload), "{payload:?}");
+        assert_eq!(
+            matches!(verdict, Verdict::Undecided(_)),
+            undecided.contains(&payload),
+            "{payload:?}"
+        );
         assert_eq!(verdict == Verdict::Unreadable, dropped.contains(&payload), "{payload:?}");
         assert_eq!(other_key.verdict(&record(payload)), Verdict::NotMatched);
         assert_eq!(or_key.verdict(&record(payload)), Verdict::Matched);

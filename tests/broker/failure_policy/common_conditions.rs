@@ -221,9 +221,9 @@ async fn an_aggregate_that_makes_progress_is_not_given_up() {
 
 /// §filtered-is-done
 #[seeded::test]
-async fn filter_that_cannot_match_warns_once_per_run() {
+async fn doubtful_filter_warns_once_per_run() {
     for (pattern, event, unreadable) in [
-        (r#"{"eventName":["INSERT"]}"#, "filter_cannot_match", 0),
+        (r#"{"$or":[{"eventName":["INSERT"]},{"partitionKey":["a"]}]}"#, "filter_cannot_match", 0),
         (r#"{"data":{"a":[1]}}"#, "filter_unreadable_payload", 2),
     ] {
         let (scene, warnings) = (Scene::new(1), Warnings::listen());
@@ -231,7 +231,7 @@ async fn filter_that_cannot_match_warns_once_per_run() {
             subscription(&Letters::default()).filter(pattern.parse::<Filter>().unwrap());
         let broker = scene.broker().subscribe(subscription, scene.notes.handler());
         for run in 1..=2 {
-            scene.put(&scene.shard(0), ["{\"a\":1}\n{\"a\":1}", "text", "{\"a\":2}"]);
+            scene.put(&scene.shard(0), ["[INFO] {\"a\":1}", "text", "{\"a\":2}"]);
             let summary = broker.run(scene.once()).await.unwrap();
             assert_eq!((summary.filtered, summary.filter_unreadable), (3, unreadable));
             assert_eq!(warnings.text().matches(event).count(), run);

@@ -5,6 +5,7 @@ mod common_conditions;
 mod crashes;
 mod cut_off;
 mod expired;
+mod filters;
 mod given_up;
 mod invalid;
 mod lanes;

@@ -271,6 +271,24 @@ async fn filtered_records_are_checkpointed_with_their_batch() {
     assert_eq!(stage.service.counts(), once_each((0..30).step_by(3).map(record)));
 }
 
+/// §undecided-fails
+#[seeded::test]
+async fn record_that_the_filter_cannot_read_counts_once_or_is_given_up() {
+    let records = [r#"{"keep":0,"n":1}"#, r#"{"keep":0,"n":NaN}"#, r#"{"keep":0,"n":3}"#];
+    let filtering = || subscription().filter(Filter::parse(r#"{"data":{"keep":[0]}}"#).unwrap());
+
+    let stage = Stage::with(records);
+    stage.run(filtering()).await.unwrap_err();
+    assert_eq!(stage.service.counts(), once_each([records[0]]));
+    stage.run(subscription()).await.unwrap();
+    assert_eq!(stage.service.counts(), once_each(records));
+
+    let stage = Stage::with(records);
+    stage.run(filtering().on_failure(stage.given_up.clone())).await.unwrap();
+    assert_eq!(stage.service.counts(), once_each([records[0], records[2]]));
+    assert_eq!(stage.given_up(), [(records[1].to_owned(), GivenUp::RecordInvalid)]);
+}
+
 #[seeded::test]
 async fn a_result_that_could_lose_writes_commits_nothing() {
     let foreign =

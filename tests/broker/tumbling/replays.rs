@@ -151,3 +151,27 @@ async fn without_windows_a_late_record_from_before_the_start_is_dropped() {
     site.broker(subscription, handler).run(once()).await.unwrap();
     assert_eq!(*seen.lock().unwrap(), ["first", "last"]);
 }
+
+/// §undecided-fails
+#[seeded::test]
+async fn record_that_the_filter_cannot_read_keeps_its_window_open() {
+    let records = [r#"{"n":1}"#, r#"{"n":1,"x":NaN}"#, r#"{"n":1.0}"#];
+    for has_destination in [false, true] {
+        let site = Site::new(1);
+        records.iter().for_each(|record| site.put(record));
+        let run = async |subscription| {
+            site.broker(subscription, site.calls.handler(0)).run(Run::lasting(secs(200))).await
+        };
+        let filtering = minutes().filter(Filter::parse(r#"{"data":{"n":[1]}}"#).unwrap());
+        let counted = if has_destination {
+            run(filtering.on_failure(Queue)).await.unwrap();
+            vec![records[0], records[2]]
+        } else {
+            run(filtering).await.unwrap_err();
+            assert_eq!(site.calls.results(), [""; 0]);
+            run(minutes()).await.unwrap();
+            records.to_vec()
+        };
+        assert_eq!(site.calls.results(), [format!("0: {}", counted.join(" "))]);
+    }
+}

@@ -96,29 +96,61 @@ async fn changes_are_shown_as_plain_json() {
     tool.fails(r#"tail --filter {"data":{"a":[1]}}"#, 2, "it names data").await;
     tool.fails("put --data x", 2, "write to the table").await;
     tool.fails("import --from kcl", 2, "only for Kinesis").await;
-    let filtered = tool.clone().with("LEASEHOLD_FILTER", r#"{"dynamodb.NewImage.cents.N": [5]}"#);
-    let [report, warnings] = filtered.run("check", 0).await;
-    assert!(warnings.contains("number attribute can never match"), "{warnings}");
+    let report = tool.ok("check").await;
     assert!(
         report.contains("dynamodb:GetRecords") && report.contains("view type NEW_AND_OLD_IMAGES"),
         "{report}"
     );
 }
 
+/// §filter-can-match
 #[tokio::test]
-async fn a_filter_that_cannot_match_is_reported_by_check_and_by_a_run() {
-    let Orders { tool, .. } = &Orders::start().await;
-    let pattern = r#"{"eventName": ["REMOVE", "UPDATE"], "dynamodb.NewImage.paid.BOOL": ["true"],
-        "userIdentity": {"Type": ["Service"]}}"#;
-    let tool = tool.clone().with("LEASEHOLD_FILTER", pattern).with("LEASEHOLD_IDLE_EXIT_MS", 1_000);
-    for line in ["check", "run -- true"] {
-        let [_, warnings] = tool.run(line, 0).await;
-        assert_eq!(warnings.matches("can never match").count(), 4, "{line}: {warnings}");
-        assert!(
-            warnings.contains("UPDATE") && warnings.contains("userIdentity.Type"),
-            "{warnings}"
-        );
+async fn every_command_refuses_a_filter_that_cannot_match() {
+    let Orders { world, table, tool, .. } = &Orders::start().await;
+    table.report_view_type("KEYS_ONLY");
+    table.put(order("a", 1));
+    let empty = tempfile::NamedTempFile::new().unwrap();
+    let redrive = format!("redrive --from {} --apply -- cat", empty.path().display());
+    for (filter, part) in [
+        (r#"{"eventName":["INSERT","UPDATE"]}"#, r#"can never match "UPDATE""#),
+        (r#"{"dynamodb.NewImage.id.S":["a"]}"#, "view type is KEYS_ONLY"),
+        (r#"{"data.id":["a"]}"#, "it names data"),
+    ] {
+        let tool = tool.clone().with("LEASEHOLD_FILTER", filter);
+        let tail = format!("tail --no-follow --filter {filter}");
+        for line in ["check", "run --no-follow -- cat", "skip 0", &redrive, &tail] {
+            let [_, error] = tool.run(line, 2).await;
+            assert!(error.contains(part), "{line}: {error}");
+        }
     }
+    assert_eq!(world.dynamo.row(TABLE, "orders@dynamodb").await, None);
+    let corrected = tool.clone().with("LEASEHOLD_FILTER", r#"{"dynamodb.Keys.id.S":["a"]}"#);
+    assert_eq!(changed_items(&corrected).await.unwrap(), "a");
+}
+
+#[tokio::test]
+async fn skip_saves_every_change_that_the_filter_keeps() {
+    let Orders { world, table, tool, .. } = &Orders::start().await;
+    let shard = table.open_shards().remove(0);
+    let sequences: Vec<_> = (1..=5).map(|cents| table.put(order("a", cents))).collect();
+    let blocked = [
+        ("since", AttributeValue::N(crate::processes::now_ms().to_string())),
+        ("cause", AttributeValue::S("records".into())),
+        ("first", AttributeValue::S(sequences[0].clone())),
+        ("last", AttributeValue::S(sequences[4].clone())),
+        ("records", AttributeValue::N("5".into())),
+    ];
+    let blocked = AttributeValue::M(blocked.map(|(name, it)| (name.to_owned(), it)).into());
+    let row = [("blocked".to_owned(), blocked)];
+    world.dynamo.put_row(TABLE, &format!("orders@dynamodb:{shard}"), row.into()).await;
+
+    let directory = tempfile::tempdir().unwrap();
+    let saved = directory.path().join("skipped.jsonl").display().to_string();
+    let tool = tool.clone().with("LEASEHOLD_FILTER", r#"{"eventName":["INSERT","MODIFY"]}"#);
+    tool.ok(&format!("skip {shard} --yes --output {saved}")).await;
+    let document: Value = serde_json::from_str(&std::fs::read_to_string(saved).unwrap()).unwrap();
+    let event: Value = serde_json::from_str(document["payload"].as_str().unwrap()).unwrap();
+    assert_eq!(event["Records"].as_array().unwrap().len(), 5);
 }
 
 /// Powertools has a model of a table's failure document, in which the function and its version must be strings.
@@ -164,19 +196,6 @@ print(Model.model_validate_json(open(sys.argv[1]).read()).request_context.functi
         let output = wait::output(parse).await;
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(printed.trim_end().ends_with(function), "{handler}: {output:?}");
-    }
-}
-
-#[tokio::test]
-async fn a_filter_that_drops_every_change_is_explained() {
-    let Orders { table, tool, .. } = &Orders::start().await;
-    table.report_view_type("KEYS_ONLY");
-    let filter = r#"{"dynamodb":{"NewImage":{"status":["paid"]}}}"#;
-    let tool = tool.clone().with("LEASEHOLD_FILTER", filter);
-    for command in ["check", "run --no-follow -- cat"] {
-        let [_, warnings] = tool.run(command, 0).await;
-        assert!(warnings.contains(r#"{"NewImage":{"status":{"S":["paid"]}}}"#), "{warnings}");
-        assert!(warnings.contains("view type is KEYS_ONLY"), "{warnings}");
     }
 }
 

@@ -14,6 +14,7 @@ mod encrypted_queue;
 mod expired;
 mod failed_redrives;
 mod failing_lanes;
+mod filters;
 mod import;
 mod input;
 mod iterator_age;

@@ -139,7 +139,7 @@ async fn check_warns_of_a_start_in_the_future() {
 }
 
 #[tokio::test]
-async fn tail_warns_once_of_a_filter_that_would_drop_compressed_records() {
+async fn tail_leaves_out_what_its_filter_cannot_read_and_warns_once() {
     use std::io::Read;
 
     let world = world(1).await;
@@ -150,10 +150,12 @@ async fn tail_warns_once_of_a_filter_that_would_drop_compressed_records() {
     for _ in 0..2 {
         crate::processes::put(&world, &gzip).await;
     }
-    for (filter, warnings) in [(r#"{"data":{"n":[1]}}"#, 1), (r#"{"partitionKey":["key"]}"#, 0)] {
-        let line = format!("tail --since trim_horizon --limit 2 --filter {filter}");
+    for (filter, expected) in
+        [(r#"{"data":{"n":[1]}}"#, (0, 1)), (r#"{"partitionKey":["key"]}"#, (2, 0))]
+    {
+        let line = format!("tail --since trim_horizon --no-follow --filter {filter}");
         let [records, notices] = Tool::of(&world).run(&line, 0).await;
-        assert_eq!((records.lines().count(), notices.matches("would DROP").count()), (2, warnings));
+        assert_eq!((records.lines().count(), notices.matches("would FAIL").count()), expected);
     }
 }
 

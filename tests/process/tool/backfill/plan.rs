@@ -129,13 +129,20 @@ async fn dry_run_with_a_doubtful_filter_does_not_advise_apply() {
     let without_type = filtering(r#"{"dynamodb":{"Keys":{"id":[{"prefix":"o-"}]}}}"#);
     let of_old_image = filtering(r#"{"dynamodb":{"OldImage":{"id":{"N":["0"]}}}}"#);
     for tool in [&without_type, &of_old_image] {
-        let [_, warnings] = tool.run("check", 0).await;
-        let of_check = warnings.lines().find(|line| line.contains("a filter pattern")).unwrap();
-        let dry_run = tool.run("backfill", 0).await.concat();
-        assert_has(&dry_run, [of_check, "do not empty a view"]);
-        assert!(!dry_run.contains("add --apply"), "{dry_run}");
+        for line in ["check", "backfill", APPLY] {
+            assert_has(&tool.run(line, 2).await[1], ["can never match"]);
+        }
     }
-    assert_has(&without_type.ok(APPLY).await, ["the filter excluded 1. The next run delivers"]);
+
+    let doubtful = filtering(r#"{"dynamodb":{"Keys":{"id":[{"exists":false}]}}}"#);
+    let [_, warnings] = doubtful.run("check", 0).await;
+    let of_check = warnings.lines().find(|line| line.contains("a filter pattern")).unwrap();
+    let dry_run = doubtful.run("backfill", 0).await.concat();
+    assert_has(&dry_run, [of_check, "do not empty a view"]);
+    assert!(!dry_run.contains("add --apply"), "{dry_run}");
+
+    let of_others = filtering(r#"{"dynamodb":{"Keys":{"id":{"N":["7"]}}}}"#);
+    assert_has(&of_others.ok(APPLY).await, ["the filter excluded 1. The next run delivers"]);
 }
 
 #[tokio::test]
@@ -143,6 +150,6 @@ async fn advice_to_empty_a_view_comes_with_the_filters_warning() {
     let Orders { world, tool, .. } = &with_one_item().await;
     let put = world.dynamo.client().put_item().table_name("totals");
     put.item("name", AttributeValue::S("items".into())).send().await.unwrap();
-    let tool = tool.clone().with("LEASEHOLD_FILTER", r#"{"dynamodb":{"Keys":{"id":["0"]}}}"#);
+    let tool = tool.clone().with("LEASEHOLD_FILTER", r#"{"dynamodb.Keys.id":[{"exists":false}]}"#);
     assert_has(&tool.run(APPLY, 5).await[1], ["warning: a filter pattern", "totals has items"]);
 }

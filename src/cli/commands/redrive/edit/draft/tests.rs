@@ -10,6 +10,7 @@ fn editable(payloads: &[&str]) -> Vec<Editable> {
     let one = |(sequence, payload): (u64, &&str)| Editable {
         shard: "shardId-000000000003".to_owned(),
         scope: None,
+        may_be_unfiltered: false,
         record: Record {
             data: (*payload).to_owned().into(),
             partition_key: Some("a\n1: key".to_owned()),
@@ -158,8 +159,14 @@ fn unnumbered_lines_must_complete_their_own_record() {
 fn a_change_keeps_its_keys_and_its_position() {
     let json = r#"{"dynamodb":{"ApproximateCreationDateTime":1700000000,"Keys":{"id":{"S":"a"}},"NewImage":{"n":{"S":"two"}},"SequenceNumber":"007"}}"#;
     let record = change::parse(json.into()).unwrap();
-    let records =
-        [Editable { shard: "s".to_owned(), scope: None, record, error: None, is_change: true }];
+    let records = [Editable {
+        shard: "s".to_owned(),
+        scope: None,
+        record,
+        error: None,
+        is_change: true,
+        may_be_unfiltered: false,
+    }];
     let replaced = |old: &str, new: &str| edited(&records, |text| text.replace(old, new));
 
     let corrected = format!("7 {}", json.replace(r#"{"S":"two"}"#, r#"{ "N":"2"}"#));

@@ -1,0 +1,130 @@
+//! §undecided-fails: `skip` and `redrive` with a record that the filter cannot read.
+
+use std::sync::{Arc, Mutex};
+
+use leasehold_testkit::target::{Reply, Target};
+
+use super::*;
+use crate::processes::put;
+
+const FILTER: &str = "LEASEHOLD_FILTER";
+const ON_DATA: &str = r#"{"data":{"n":[1]}}"#;
+const NAN: &str = r#"{"n":1,"x":NaN}"#;
+
+/// A stream with one record that no pattern on `data` can read, and a file for its failure.
+struct Site {
+    _world: World,
+    tool: Tool,
+    directory: tempfile::TempDir,
+    delivered: Arc<Mutex<Vec<String>>>,
+    _target: Target,
+}
+
+impl Site {
+    async fn start() -> Self {
+        let world = world(1).await;
+        put(&world, NAN.as_bytes()).await;
+        let delivered = Arc::new(Mutex::new(Vec::new()));
+        let noted = delivered.clone();
+        let target = Target::start(move |event: Value| {
+            let event: leasehold::aws_lambda_events::kinesis::KinesisEvent =
+                serde_json::from_value(event).unwrap();
+            let payloads =
+                event.records.into_iter().map(|it| String::from_utf8(it.kinesis.data.0).unwrap());
+            noted.lock().unwrap().extend(payloads);
+            Reply::ok(Value::Null)
+        })
+        .await;
+        let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_LAMBDA", target.url());
+        let directory = tempfile::tempdir().unwrap();
+        Self { _world: world, tool, directory, delivered, _target: target }
+    }
+
+    fn file(&self) -> String {
+        self.directory.path().join("failed.jsonl").display().to_string()
+    }
+
+    fn filtering(&self, pattern: &str) -> Tool {
+        self.tool.clone().with(FILTER, pattern)
+    }
+
+    /// Has a run with this filter give the record up. Its handler always fails.
+    async fn give_up(&self, pattern: &str) {
+        let run =
+            format!("run --since 1h --no-follow --retries 0 --on-failure {} -- false", self.file());
+        self.filtering(pattern).ok(&run).await;
+    }
+
+    /// The exit code and the messages of a redrive, which writes its files to the site's directory.
+    async fn redrive(&self, tool: &Tool, options: &str) -> (i32, String) {
+        let line = format!(
+            "redrive --from {} --handler lambda:totals --apply --yes {options}",
+            self.file()
+        );
+        let mut command = tool.command(line.trim());
+        command.current_dir(self.directory.path());
+        let output = wait::output(command).await;
+        (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+    }
+
+    fn delivered(&self) -> Vec<String> {
+        std::mem::take(&mut self.delivered.lock().unwrap())
+    }
+}
+
+#[tokio::test]
+async fn skipped_record_is_redriven_only_once_the_filter_is_gone() {
+    let site = Site::start().await;
+    let mut run =
+        tokio::process::Command::from(site.filtering(ON_DATA).command("run --since 1h -- cat"));
+    let mut run =
+        run.stderr(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let is_blocked = async || {
+        tokio::time::sleep(STATUS_PAUSE).await;
+        site.tool.ok("status").await.contains("BLOCKED")
+    };
+    wait::until("a blocked shard", is_blocked).await;
+    assert!(child::kill("TERM", run.id().unwrap()));
+    within("the end of the run", run.wait()).await.unwrap();
+    site.filtering(ON_DATA).ok(&format!("skip 0 --output {}", site.file())).await;
+
+    for (tool, part) in
+        [(&site.filtering(ON_DATA), "remove Filter"), (&site.tool, "set LEASEHOLD_FILTER")]
+    {
+        let (code, messages) = site.redrive(tool, "").await;
+        assert!(code != 0 && messages.contains(part), "{messages}");
+    }
+    assert_eq!(site.delivered(), [""; 0]);
+    assert_eq!(site.redrive(&site.filtering(""), "").await.0, 0);
+    assert_eq!(site.delivered(), [NAN]);
+}
+
+#[tokio::test]
+async fn corrected_record_gets_the_filters_verdict() {
+    let site = Site::start().await;
+    site.give_up(ON_DATA).await;
+    let editing = |tool: Tool, script: &str| {
+        tool.with("PATH", "/usr/bin:/bin").with("VISUAL", format!("sed -i.old {script}"))
+    };
+
+    let (code, messages) = site.redrive(&editing(site.tool.clone(), "-e s/NaN/0/"), "--edit").await;
+    assert!(code == 5 && messages.contains("set LEASEHOLD_FILTER"), "{messages}");
+    for (script, expected) in
+        [("-e s/NaN/0/ -e s/:1,/:2,/", &[][..]), ("-e s/NaN/0/", &[r#"{"n":1,"x":0}"#])]
+    {
+        let (code, messages) =
+            site.redrive(&editing(site.filtering(ON_DATA), script), "--edit").await;
+        assert_eq!(code, 0, "{messages}");
+        assert_eq!(site.delivered(), expected, "{messages}");
+    }
+}
+
+#[tokio::test]
+async fn redrive_delivers_what_an_earlier_filter_kept() {
+    let site = Site::start().await;
+    site.give_up(r#"{"partitionKey":[{"exists":true}]}"#).await;
+    for filter in [ON_DATA, r#"{"partitionKey":["other"]}"#] {
+        let (code, messages) = site.redrive(&site.filtering(filter), "").await;
+        assert_eq!((code, site.delivered()), (0, vec![NAN.to_owned()]), "{messages}");
+    }
+}
