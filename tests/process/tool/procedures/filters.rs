@@ -79,7 +79,7 @@ async fn totals_are_right_only_with_a_filter_on_keys() {
         Box::pin(totals_with(on_status, &original))
     );
     assert_eq!(totals, ([250, 290, 40], [350, 350, 350]));
-    section.assert_says("may already be wrong. [Rebuild the view](#rebuild-a-view)");
+    section.assert_says("If you change a view's filter, [rebuild the view](#rebuild-a-view)");
 }
 
 /// The guide's write of a summary, unless the item is gone. The item `raced` is deleted just after it was read.
