@@ -142,7 +142,7 @@ fn a_payload_that_is_not_one_json_value_is_unreadable() {
         b" [ { \"n\": 1 }, ",
         b"{\"n\": 1",
         b"{'n': 1}",
-        b"\xef\xbb\xbf{\"n\": 1}",
+        b"\xef\xbb\xbf{\"n\": NaN}",
     ];
     let dropped: [&[u8]; 7] = [
         b"text",
