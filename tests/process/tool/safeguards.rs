@@ -130,7 +130,7 @@ async fn closed_output_still_reports_that_nothing_was_applied() {
 }
 
 #[tokio::test]
-async fn check_warns_of_a_wrong_timeout_and_an_impossible_filter() {
+async fn check_warns_of_a_wrong_timeout_and_refuses_an_impossible_filter() {
     let lambda = async |uri: axum::http::Uri| {
         if uri.path().ends_with("/configuration") { r#"{"Timeout": 13}"# } else { "" }
     };
@@ -143,7 +143,7 @@ async fn check_warns_of_a_wrong_timeout_and_an_impossible_filter() {
         assert!(warning.contains(part) && warning.contains("set it to 13000"), "{warning}");
     }
     assert_eq!(with(13_000).run(line, 0).await[1], "");
-    let [_, warning] =
-        tool.with("LEASEHOLD_FILTER", r#"{"eventName":["INSERT"]}"#).run("check", 0).await;
-    assert!(warning.starts_with("warning: ") && warning.contains("data"), "{warning}");
+    let [_, error] =
+        tool.with("LEASEHOLD_FILTER", r#"{"eventName":["INSERT"]}"#).run("check", 2).await;
+    assert!(error.contains(r#"write {"data": {"eventName""#), "{error}");
 }
