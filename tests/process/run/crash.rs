@@ -39,5 +39,9 @@ async fn a_file_of_a_killed_run_counts_no_record_twice() {
     let mut redrive = laptop.start("redrive --from f.jsonl --apply", &mended);
     let status = within("the redrive's end", redrive.child.wait()).await.unwrap();
     assert_eq!(total().await, "1", "{}", redrive.texts()[1]);
-    assert!(status.success(), "{}", redrive.texts()[1]);
+    assert_eq!(status.code(), Some(5));
+    assert_has(&redrive.texts()[1], "0 records applied, 1 in doubt");
+
+    laptop.start("redrive --from f.jsonl --unconfirmed delete --apply", &mended).ends(0).await;
+    assert_eq!(total().await, "1");
 }
