@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::warnings::Warnings;
-use crate::support::{Scene, is_acquisition, name};
+use crate::support::{Scene, is_acquisition, name, with_timeout};
 use leasehold::{Batch, Handled, Handler, HandlerError, Position, Run, Subscription};
 use tokio::time::sleep;
 
@@ -58,7 +58,9 @@ async fn hanging_call_is_logged_once_pending_and_every_15_minutes() {
         let warnings = Warnings::listen();
         let scene = Scene::new(1);
         scene.put(&scene.shard(0), 0..3);
-        let broker = scene.broker().subscribe(subscription(), Hanging(declared));
+        // The default timeout would end the call before its first reminder.
+        let subscription = with_timeout(secs(3_600)).batch_size(10);
+        let broker = scene.broker().subscribe(subscription, Hanging(declared));
         let watch = async {
             for (wait, lines) in [(pending_at - 1, 0), (6, 1), (890, 1), (15, 2)] {
                 sleep(secs(wait)).await;

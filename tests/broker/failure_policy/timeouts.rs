@@ -47,6 +47,31 @@ async fn a_hanging_record_is_retried_and_given_up_alone() {
     }
 }
 
+/// The first call hangs. The second takes twice the limit, but makes progress.
+#[seeded::test]
+async fn run_without_a_deadline_retries_a_call_after_15_minutes_without_progress() {
+    let scene = scene_with(["a", "b", "c"]);
+    let began = tokio::time::Instant::now();
+    let starts = Arc::new(Mutex::new(Vec::new()));
+    let started = starts.clone();
+    let notes = scene.notes.clone();
+    let handler = each(move |record: Record| {
+        let mut starts = started.lock().unwrap();
+        starts.push(began.elapsed().as_secs() / 60);
+        let time = if starts.len() == 1 { secs(86_400) } else { secs(600) };
+        let notes = notes.clone();
+        async move {
+            sleep(time).await;
+            notes.add("", &record.data);
+        }
+    });
+    let broker = scene.broker().subscribe(Subscription::new(name()).start_at(HORIZON), handler);
+    let service = tokio::time::timeout(secs(3_600), broker.run(Run::until_stopped()));
+    assert!(service.await.is_err(), "the service has ended");
+    assert_eq!(*starts.lock().unwrap(), [0, 15, 25, 35]);
+    assert_eq!(scene.notes.all(), ["a", "b", "c"]);
+}
+
 #[seeded::test]
 async fn a_call_that_makes_progress_is_neither_dropped_nor_pending() {
     let warnings = Warnings::listen();

@@ -95,6 +95,25 @@ async fn a_skip_keeps_the_state() {
     assert_eq!(tokio::join!(site.run_windows(secs(1_000)), operate).0, ["ab"]);
 }
 
+/// §inside-an-aggregate
+#[seeded::test]
+async fn a_skip_unpacks_a_half_counted_aggregate_whatever_the_setting() {
+    let site = Site::new(1);
+    let users = crate::Aggregate::default().user("k", "a").user("k", "x").user("k", "b");
+    site.stream.put(&id(0), "k", users.seal()).unwrap();
+    site.run_windows(secs(60)).await;
+
+    let survey = site.survey().await;
+    let shard = id(0);
+    let blockage = survey.blockage(&shard).unwrap().unwrap();
+    let next =
+        blocking_records(&site.context, &survey, &shard, &blockage, None, false).await.unwrap();
+    assert_eq!(Vec::from_iter(next.records.iter().map(|record| &record.data)), ["x"]);
+    let store = SkipStore::Destination(AnyDestination::new(crate::Discard));
+    skip::skip(&site.context, &survey, &blockage, &next, None, store, secs(60)).await.unwrap();
+    assert_eq!(site.run_windows(secs(1_000)).await, ["ab"]);
+}
+
 #[seeded::test]
 async fn a_failing_final_call_is_shown_and_only_a_reset_discards_its_window() {
     let site = Site::new(1);
