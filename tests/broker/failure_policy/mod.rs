@@ -17,6 +17,7 @@ mod rejections;
 mod shared_state;
 mod suspects;
 mod timeouts;
+mod too_large;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -8,6 +8,7 @@ pub(crate) mod service;
 mod shared_items;
 mod shared_table;
 mod sizes;
+mod unseen_records;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -141,6 +141,7 @@ impl Dice {
             outages: self.one_in(3),
             invalid: self.rarely(4, &[Spread::Scattered(13), Spread::Stretches]),
             oversize: oversize.filter(|_| settings.has_transactions),
+            too_large: None,
             has_other_writers: false,
         }
     }
@@ -201,6 +202,9 @@ impl Plan {
         storm.has_other_writers = settings.lanes > 1 && dice.0.bool();
         // With a size of 1 every record ends a batch, and in recovery often a page too.
         settings.batch_size = dice.pick(&[1, 2, 7, 7, 7, 20]);
+        if settings.on_failure == OnFailure::Queue {
+            storm.too_large = dice.rarely(2, &[3, 10, 50]);
+        }
         let mut plan = Self { seed, settings, workload, ..Self::default_stack() };
         plan.trouble = Trouble::Storm(storm);
         plan.drop_refused_settings();

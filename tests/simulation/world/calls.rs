@@ -96,6 +96,9 @@ impl World {
             )
         });
         let succeeds = ending == Ending::Succeeds;
+        if !succeeds && matches!(&call.records[..], [record] if self.is_too_large(record)) {
+            self.log("a large record fails alone".to_owned());
+        }
         let oversized = if succeeds { self.oversized_writes(run, items.len()) } else { None };
         // No attempt may be counted for such a call, which `given-up-by-the-policy` then checks.
         let is_rejected =

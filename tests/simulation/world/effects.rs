@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use leasehold::Record;
 use leasehold::destination::{FailedBatch, GivenUp};
 
 use super::calls::WindowCall;
@@ -83,6 +84,16 @@ impl World {
         }
     }
 
+    /// Whether `record` is too large for the destination. One with a parked key would wait for ever, so the end of a
+    /// storm with parking brings a bucket. Otherwise the mended handler must take the record.
+    pub fn is_too_large(&self, record: &Record) -> bool {
+        let Some(one_in) = self.plan.storm().and_then(|storm| storm.too_large) else {
+            return false;
+        };
+        let has_bucket = self.is_mended && self.plan.settings.parks;
+        !has_bucket && self.item_of(record).is_multiple_of(one_in)
+    }
+
     /// A write to the destination. Returns whether it succeeds.
     pub fn set_aside(&mut self, run: usize, batch: &FailedBatch) -> bool {
         let shard = Self::shard_number(&batch.shard);
@@ -90,6 +101,9 @@ impl World {
         let first = &self.items[ids[0]];
         let text = format!("run {run} sets {} aside, from {first}: {:?}", ids.len(), batch.reason);
         self.log(text.clone());
+        if batch.records.iter().any(|record| self.is_too_large(record)) {
+            self.violated("nothing-lost", format!("{text}, although one is too large"));
+        }
         if !self.follows_policy(batch, &ids) {
             self.violated("given-up-by-the-policy", format!("{text}, {} attempts", batch.attempts));
         }

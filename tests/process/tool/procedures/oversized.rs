@@ -1,79 +1,104 @@
-//! A record that is too large for a message of a queue or topic.
+//! A record that is too large for a message of a queue or topic (§too-large-stays).
 
 use leasehold::time::Timestamp;
-use serde_json::json;
+use leasehold_testkit::streams::{Options, Streams};
+use serde_json::{Value, json};
 
+use super::parked::{assert_has, parking_in};
 use super::site::Site;
 use crate::moto_destinations::{bucket, queue, topic};
 use crate::processes::{STREAM, secs};
 use crate::tool::SHARD;
 
-const EVENT: &str = "record_only_in_stream";
-const WARNING: &str = "ONLY IN THE STREAM: 1 record";
+const TOO_LARGE: &str = "too large for the queue or topic";
 
-/// Puts a small record and one of 212 KB, on which the handler fails. Returns when the large one expires.
-async fn put_failing_records(site: &mut Site) -> String {
-    site.reject(|_| true);
-    site.write(json!({ "key": "a", "value": 1 })).await;
-    site.write(json!({ "key": "b", "value": 1, "text": "x".repeat(212_000) })).await;
-    let records = site.world.kinesis.records(STREAM).await;
-    let arrived_at = records[SHARD][1].approximate_arrival_timestamp.unwrap().to_millis().unwrap();
-    (Timestamp::from_millis(arrived_at) + secs(24 * 3_600)).to_string()
+fn large(key: &str, bytes: usize) -> Value {
+    json!({ "key": key, "value": 2, "text": "x".repeat(bytes) })
 }
 
-async fn assert_expiry_is_named(mut site: Site, on_failure: &str, queue: &str) -> Site {
-    site.go_to_production(on_failure);
-    let expiry = put_failing_records(&mut site).await;
-    let log = site.tick().await;
-    let lines: Vec<_> = log.lines().filter(|line| line.contains(EVENT)).collect();
-    assert!(lines.len() == 1 && lines[0].contains(&expiry), "{log}");
-
-    let warning = site.notices(&format!("redrive --from {queue}")).await;
-    assert!(warning.contains(WARNING) && warning.contains(&format!("until {expiry}")), "{warning}");
-    site
+/// Has the handler reject a small record and a large one, and waits until the large one blocks the shard.
+async fn block_on_a_large_record(site: &mut Site) {
+    site.reject(|_| true);
+    site.write(json!({ "key": "a", "value": 1 })).await;
+    site.write(large("b", 212_000)).await;
+    site.tick_until_blocked(&[]).await;
+    assert_has(&site.run("inspect 0", 0).await[0], &[TOO_LARGE]);
 }
 
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
-async fn log_and_dry_redrive_say_when_a_queues_record_expires() {
-    let queue = queue("only-in-stream").await;
-    let site = assert_expiry_is_named(Site::start().await, &queue.arn, &queue.arn).await;
+async fn skip_saves_a_large_record_in_a_file() {
+    let queue = queue("large-skipped").await;
+    let mut site = Site::start().await;
+    site.go_to_production(&queue.arn);
+    block_on_a_large_record(&mut site).await;
+
+    let printed = site.run("skip 0", 0).await.concat();
+    assert_has(&printed, &["too large for a message", "a file gets the skipped records"]);
+    let file = printed.split_whitespace().find(|word| word.ends_with(".jsonl")).unwrap();
     site.reject(|_| false);
+    assert_has(&site.notices("redrive --apply").await, &["1 record applied"]);
+    site.notices(&format!("redrive --from {file} --apply")).await;
+    site.assert_right();
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn bucket_takes_the_large_record_that_a_topic_could_not() {
+    let subscriber = queue("large-subscriber").await;
+    let mut site = Site::start().await;
+    site.go_to_production(&topic("large", &subscriber).await);
+    block_on_a_large_record(&mut site).await;
+
+    site.go_to_production(&bucket("large-records").await.arn);
+    site.tick().await;
+    site.reject(|_| false);
+    site.notices(&format!("redrive --from {} --apply", subscriber.arn)).await;
     site.notices("redrive --apply").await;
     site.assert_right();
 }
 
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
-async fn topic_with_transactions_gets_the_same_warnings() {
-    let subscriber = queue("only-in-stream-subscriber").await;
-    let topic = topic("only-in-stream", &subscriber).await;
-    let mut site = Site::start().await;
-    site.world.dynamo.create_table("counts", "id", None).await;
-    site.set("LEASEHOLD_TRANSACTION_TABLES", "counts");
-    assert_expiry_is_named(site, &topic, &subscriber.arn).await;
+async fn large_change_of_a_parked_item_waits_for_the_repair() {
+    let mut site = parking_in(&queue("large-parked.fifo").await.arn).await;
+    let service = Streams::new(Options::default());
+    let server = service.serve().await;
+    let table = service.enable("orders", 1);
+    site.set("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", server.url());
+    site.set("LEASEHOLD_STREAMS", table.stream_arn());
+    site.reject(|change| change["value"] == 1);
+    site.write_to(&table, json!({ "key": "a", "value": 1 }));
+    site.write_to(&table, large("a", 270_000));
+    site.tick_until_status_says("repair the parked keys").await;
+
+    site.reject(|_| false);
+    site.notices("redrive --apply --unpark").await;
+    site.tick_and_assert_right().await;
 }
 
+/// An earlier release wrote such a message for a large record.
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
-async fn bucket_keeps_the_record_without_a_warning() {
+async fn message_without_a_payload_is_redriven_from_the_stream() {
+    let whole = queue("with-payload").await;
     let mut site = Site::start().await;
-    site.go_to_production(&bucket("not-only-in-stream").await.arn);
-    put_failing_records(&mut site).await;
-    let log = site.tick().await;
-    assert!(log.contains("records_given_up") && !log.contains(EVENT), "{log}");
-    assert!(!site.notices("redrive").await.contains(WARNING));
-}
+    site.go_to_production(&whole.arn);
+    site.reject(|_| true);
+    site.write(json!({ "key": "a", "value": 1 })).await;
+    site.tick().await;
+    let mut message: Value = serde_json::from_str(&whole.bodies().await[0]).unwrap();
+    message.as_object_mut().unwrap().remove("payload").unwrap();
+    message["leasehold"]["payloadOmitted"] = true.into();
+    let omitted = queue("without-payload").await;
+    omitted.send(&message.to_string()).await;
+    site.go_to_production(&omitted.arn);
 
-#[tokio::test]
-#[ignore = "needs moto (Python): make test-all"]
-async fn skip_to_a_queue_warns_and_advises_a_file() {
-    let mut site = Site::start().await;
-    let expiry = put_failing_records(&mut site).await;
-    site.tick_until_blocked(&[]).await;
-    site.go_to_production(&queue("skipped-only-in-stream").await.arn);
-
-    let warning = site.notices("skip 0 --dry-run").await;
-    assert!(warning.contains(&format!("{WARNING}, until {expiry}; --output")), "{warning}");
-    assert!(!site.notices("skip 0 --dry-run --output saved").await.contains(WARNING));
+    let records = site.world.kinesis.records(STREAM).await;
+    let arrived_at = records[SHARD][0].approximate_arrival_timestamp.unwrap().to_millis().unwrap();
+    let until = format!("until {}", Timestamp::from_millis(arrived_at) + secs(24 * 3_600));
+    assert_has(&site.notices("redrive").await, &["ONLY IN THE STREAM: 1 record", &until]);
+    site.reject(|_| false);
+    site.notices("redrive --apply").await;
+    site.assert_right();
 }
