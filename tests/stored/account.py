@@ -11,11 +11,11 @@ from typing import Any
 from werkzeug import Request, Response
 
 from local_aws import BINARY, RUN_SECONDS, LocalAws, Run
-from stack import REGION
+from stack import ACCOUNT, REGION
 
 HERE = Path(__file__).parent
 TOOL = Path(BINARY).with_name("leasehold")
-SETTINGS = {"LEASEHOLD_STREAMS": "orders", "LEASEHOLD_TABLE": "leases"}
+SETTINGS = {"LEASEHOLD_STREAMS": "orders", "LEASEHOLD_TABLE": "leases", "LEASEHOLD_ON_FAILURE_BUCKET_OWNER": ACCOUNT}
 
 
 def aggregate(key: str, *payloads: str) -> bytes:

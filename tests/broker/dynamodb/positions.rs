@@ -16,7 +16,8 @@ fn put_in_pages(scene: &Scene, letters: &str) {
 async fn an_iterator_that_expires_behind_a_slow_handler_is_replaced() {
     let scene = Scene::with(1, Options { pads_sequences: true, ..Options::default() });
     put_in_pages(&scene, "abcdef");
-    let run = Run::until_stopped().stop_when_caught_up(true);
+    // Without a deadline, the call would be cancelled after 15 minutes.
+    let run = Run::lasting(secs(3_600)).stop_when_caught_up(true);
     let summary = scene.run_slowly(orders().batch_size(1), run, secs(20 * 60)).await.unwrap();
     assert_eq!((&*scene.handled(), summary.gaps), ("abcdef", 0));
     let reopened = scene.service.calls("GetShardIterator").pop().unwrap();

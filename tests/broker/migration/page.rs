@@ -62,7 +62,7 @@ pub fn early_start() -> Timestamp {
 
 /// The same with windows of five minutes.
 pub fn early_start_of_windows() -> Timestamp {
-    let time = between(WINDOWS, "a start time of 11:54 becomes ", ".");
+    let time = between(WINDOWS, "11:54 becomes ", ".");
     format!("2026-12-01T{time}:00Z").parse().unwrap()
 }
 

@@ -82,6 +82,16 @@ fn with_windows(site: &Site, start_at: impl ToString) -> Consumer {
     site.consumer_from(start_at).with("TumblingWindowInSeconds", WINDOW.as_secs())
 }
 
+/// A mapping does not round its start time. The reader that plays it does, so a filter drops the earlier records.
+fn mapping_with_windows(site: &Site, start_at: Timestamp) -> Consumer {
+    let rule = serde_json::json!([{ "numeric": [">=", start_at.as_millis() / 1_000] }]);
+    let filter = match site.source {
+        Source::Kinesis => serde_json::json!({ "approximateArrivalTimestamp": rule }),
+        Source::Table => serde_json::json!({ "dynamodb": { "ApproximateCreationDateTime": rule } }),
+    };
+    with_windows(site, start_at).with("Filter", filter)
+}
+
 /// Moves to a reader that starts at `start_at`, and pauses it. Both moves lose an open window's state.
 async fn windows_until_the_pause(source: Source, start_at: Timestamp) -> Site {
     let site = Site::new(source, with_splits());
@@ -93,7 +103,7 @@ async fn windows_until_the_pause(source: Source, start_at: Timestamp) -> Site {
 /// The wrong windows on Kinesis if the reader starts at `inwards`, and the new mapping at `outwards`.
 async fn wrong_windows(inwards: Timestamp, outwards: Timestamp) -> Vec<Timestamp> {
     let site = windows_until_the_pause(Source::Kinesis, inwards).await;
-    site.finish(&with_windows(&site, outwards)).await;
+    site.finish(&mapping_with_windows(&site, outwards)).await;
     site.wrong_windows()
 }
 
@@ -106,11 +116,8 @@ async fn aligned_starts_leave_every_window_right() {
 }
 
 #[seeded::test]
-async fn unaligned_start_spoils_its_window() {
-    assert_eq!(
-        wrong_windows(early_start(), leaving_time()).await,
-        [at("11:50:00"), at("12:05:00")]
-    );
+async fn unaligned_start_spoils_only_a_mappings_window() {
+    assert_eq!(wrong_windows(early_start(), leaving_time()).await, [at("12:05:00")]);
 }
 
 #[seeded::test]
@@ -123,7 +130,7 @@ async fn mapping_on_a_table_must_ignore_its_oldest_window() {
         if ignores {
             site.ignore_windows_before(window_start(leaving_time()));
         }
-        site.finish(&with_windows(&site, horizon)).await;
+        site.finish(&mapping_with_windows(&site, horizon)).await;
         let expected = if ignores { vec![] } else { vec![window_start(horizon)] };
         assert_eq!(site.wrong_windows(), expected);
     }

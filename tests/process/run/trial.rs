@@ -138,6 +138,24 @@ async fn a_schedules_settings_are_not_inherited_and_the_others_are_listed() {
     );
 }
 
+/// A deployed Rust handler gets user records, so its function needs no such setting.
+#[tokio::test]
+async fn the_shell_decides_on_aggregates_if_the_function_does_not() {
+    let (mut laptop, _) = Laptop::with_records(&[]).await;
+    let aggregate = leasehold::Aggregate::default().user("a", "1").user("b", "2");
+    processes::put(&laptop.world, &aggregate.seal()).await;
+    let filter = json!({ "partitionKey": ["b"] }).to_string();
+    deploy(&mut laptop, json!({ "LEASEHOLD_HANDLER": null, "LEASEHOLD_FILTER": filter })).await;
+    let line = format!("{TRIAL} --in-memory");
+    laptop.start(&line, "cat").prints("LEASEHOLD_DEAGGREGATE").await;
+
+    laptop.set([("LEASEHOLD_DEAGGREGATE", "true")]);
+    let [out, _] = laptop.start(&line, "cat").ends(0).await;
+    let events = json_lines(&out);
+    assert_eq!(sequences(&events[0]).len(), 1);
+    assert_eq!(events[0]["Records"][0]["kinesis"]["partitionKey"], "b");
+}
+
 #[tokio::test]
 async fn a_script_is_warned_that_the_function_will_miss_records() {
     let (mut laptop, _) = Laptop::with_records(&["a"]).await;

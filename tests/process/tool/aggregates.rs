@@ -87,6 +87,9 @@ fn count_users(event: &Value, is_fixed: bool) -> Reply {
     if users.contains(&8) && !is_fixed {
         return Reply::function_error("ValueError", error);
     }
+    if event["transactional"] != true {
+        return Reply::ok(Value::Null);
+    }
     let add = |user: u32| {
         json!({ "Update": {
             "TableName": "counts", "Key": { "id": { "S": user.to_string() } },
@@ -128,10 +131,7 @@ async fn skip_inside_an_aggregate(settings: &[(&str, &str)]) -> (String, Vec<Str
     assert_eq!(positions["shards"][SHARD]["partial"], Value::Null);
 
     is_fixed.store(true, Ordering::SeqCst);
-    // Without transactions, a redrive refuses this handler's writes.
-    if !settings.is_empty() {
-        tool.ok(&format!("redrive --from {file} --apply")).await;
-    }
+    tool.ok(&format!("redrive --from {file} --apply")).await;
     let counts = world.dynamo.items("counts").await;
     (printed, counts.iter().map(|item| item["n"].as_n().unwrap().clone()).collect())
 }

@@ -13,7 +13,7 @@ use super::queue::FailureQueue;
 use super::store::FailureStore;
 use crate::cli::operator::files::is_dash;
 use crate::cli::operator::{Exit, StreamContext, ToolError, in_region};
-use crate::destination::{DestinationArn, Service};
+use crate::destination::{DestinationArn, NO_OWNER, Service};
 
 /// Where given-up batches are read from.
 #[derive(Clone, Debug)]
@@ -89,11 +89,16 @@ impl<'a> StoreAccess<'a> {
             Service::S3 => Ok(Box::new(FailureBucket::new(
                 &aws,
                 arn,
-                bucket_owner,
+                bucket_owner.ok_or_else(no_owner)?,
                 &context.stream_key(),
                 mode,
                 outages,
             ))),
         }
     }
+}
+
+/// A stranger could have taken the bucket's name, and planted records there.
+fn no_owner() -> ToolError {
+    ToolError::new(Exit::Usage, NO_OWNER).help("add --bucket-owner ACCOUNT")
 }

@@ -20,10 +20,6 @@ impl Site {
     /// The results of a run with windows of 15 minutes, whose state is its letters and 2 KB. Its handler fails on `x`,
     /// and on the final call of a window with `f`.
     pub(super) async fn run_windows(&self, time: Duration) -> Vec<String> {
-        self.run_windows_from(Position::TrimHorizon, time).await
-    }
-
-    pub(super) async fn run_windows_from(&self, start: Position, time: Duration) -> Vec<String> {
         let results = Arc::new(Mutex::new(Vec::new()));
         let stored = results.clone();
         let handle = move |batch: Batch| {
@@ -36,8 +32,9 @@ impl Site {
             stored.lock().unwrap().extend(window.is_final().then(|| letters.clone()));
             window.set_state(&format!("{letters:2000}"))
         };
-        let subscription =
-            Subscription::new(self.context.stream.clone()).start_at(start).batch_size(1);
+        let subscription = Subscription::new(self.context.stream.clone())
+            .start_at(Position::TrimHorizon)
+            .batch_size(1);
         let broker =
             Broker::new(self.stream.clone(), TableLink::to(&self.table)).clock(self.clock.clone());
         let handler = move |batch| std::future::ready(handle(batch));
