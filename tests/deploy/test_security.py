@@ -60,7 +60,9 @@ class SharedResources(unittest.TestCase):
     def test_a_bucket_must_belong_to_its_owner_or_else_to_this_account(self) -> None:
         for given, owner in ({}, ACCOUNT), ({"OnFailureBucketOwner": "111122223333"}, "111122223333"):
             stack = Stack(OnFailure=BUCKET, **given)
-            self.assertEqual(statement(stack, "StoreFailedBatches")["Condition"], {"StringEquals": {"s3:ResourceAccount": owner}})
+            self.assertEqual(
+                statement(stack, "StoreFailedBatches")["Condition"], {"StringEquals": {"s3:ResourceAccount": owner}}
+            )
             self.assertEqual(stack.environment["LEASEHOLD_ON_FAILURE_BUCKET_OWNER"], owner)
         self.assertNotIn("LEASEHOLD_ON_FAILURE_BUCKET_OWNER", Stack(OnFailure=arn("sqs", "failed")).environment)
 

@@ -28,7 +28,7 @@ pub struct Args {
     /// List the scenes and exit.
     #[arg(long)]
     pub list: bool,
-    /// The release binary of an earlier release, from 68e837c on.
+    /// The release binary of the last release.
     #[arg(long, value_name = "PATH", required_unless_present_any = ["current", "list"])]
     pub baseline: Option<PathBuf>,
     /// The release binary to compare with the baseline.

@@ -193,7 +193,7 @@ async fn starting_at_the_cut_is_no_substitute_for_the_filter() {
 #[ignore = "needs Python: make test-all"]
 async fn whole_aggregates_pass_the_cut() {
     let mut cut = Cut::inwards(Source::Kinesis);
-    cut.parameters.remove("Deaggregate").unwrap();
+    cut.parameters.insert("Deaggregate".to_owned(), "false".to_owned()).unwrap();
     assert_ne!(there(Source::Kinesis, with_splits(), &cut).await.wrong_totals(), 0);
 }
 

@@ -84,12 +84,15 @@ fn with_windows(site: &Site, start_at: impl ToString) -> Consumer {
 
 /// A mapping does not round its start time. The reader that plays it does, so a filter drops the earlier records.
 fn mapping_with_windows(site: &Site, start_at: Timestamp) -> Consumer {
+    if start_at == window_start(start_at) {
+        return with_windows(site, start_at);
+    }
     let rule = serde_json::json!([{ "numeric": [">=", start_at.as_millis() / 1_000] }]);
     let filter = match site.source {
         Source::Kinesis => serde_json::json!({ "approximateArrivalTimestamp": rule }),
         Source::Table => serde_json::json!({ "dynamodb": { "ApproximateCreationDateTime": rule } }),
     };
-    with_windows(site, start_at).with("Filter", filter)
+    with_windows(site, start_at).with("Filter", filter).with("Deaggregate", true)
 }
 
 /// Moves to a reader that starts at `start_at`, and pauses it. Both moves lose an open window's state.

@@ -123,7 +123,8 @@ async fn wrong_bucket_owner_is_named_with_its_setting() {
     let tool = Tool::of(&world)
         .with("AWS_ENDPOINT_URL_S3", serve(bucket).await)
         .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed");
-    tool.fails("redrive", 2, "add --bucket-owner ACCOUNT").await;
+    let refusal = tool.run("redrive", 2).await.concat();
+    assert!(refusal.contains("help: add --bucket-owner ACCOUNT"), "{refusal}");
     tool.ok(&format!("redrive --bucket-owner {OWNER}")).await;
 
     let tool = tool.with("LEASEHOLD_ON_FAILURE_BUCKET_OWNER", "999999999999");

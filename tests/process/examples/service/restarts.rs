@@ -16,8 +16,10 @@ const NEVER: u64 = 3_600;
 
 fn summary(reason: &str, records: u64) -> Summary {
     let summary = json!({
-        "invocation": "run", "owner": "run/1", "reason": reason, "records": records,
-        "duration_ms": 0, "left": 0, "omitted": 0, "shards": [],
+        "invocation": "run", "owner": "run/1", "reason": reason, "records": records, "shards": [],
+        "duration_ms": 0, "bytes": 0, "filtered": 0, "filter_unreadable": 0, "failed_records": 0, "given_up": 0,
+        "retries": 0, "handler_ms": 0, "lease_writes": 0, "lease_reads": 0, "throttled": 0, "gaps": 0,
+        "malformed_replies": 0, "outside_hash_range": 0, "taken": 0, "lost": 0, "left": 0, "omitted": 0,
     });
     serde_json::from_value(summary).unwrap()
 }

@@ -108,6 +108,7 @@ async fn edit_of_a_record_that_is_gone_fails_and_keeps_the_text() {
 async fn advice_makes_a_whole_aggregate_editable() {
     let bucket = bucket("whole-aggregate").await;
     let mut site = parking_in(&bucket.arn).await;
+    site.set("LEASEHOLD_DEAGGREGATE", false);
     site.write(json!({ "key": "key", "value": 1, "bad": true })).await;
     site.tick().await;
     site.edit_with("s/true/false/");
