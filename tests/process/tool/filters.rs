@@ -128,3 +128,24 @@ async fn redrive_delivers_what_an_earlier_filter_kept() {
         assert_eq!((code, site.delivered()), (0, vec![NAN.to_owned()]), "{messages}");
     }
 }
+
+/// The function's variables show no filter, but the stream's row does.
+#[tokio::test]
+async fn redrive_keeps_the_record_if_a_rust_handler_may_filter_in_its_code() {
+    let site = Site::start().await;
+    site.give_up(ON_DATA).await;
+    let variables = serde_json::json!({ "LEASEHOLD_STREAMS": STREAM, "LEASEHOLD_TABLE": TABLE });
+    let configuration = serde_json::json!({ "Environment": { "Variables": variables } });
+    let lambda =
+        axum::Router::new().fallback(move || std::future::ready(configuration.to_string()));
+    let tool = site.tool.clone().with("AWS_ENDPOINT_URL_LAMBDA", serve(lambda).await);
+
+    let line =
+        format!("--function reader redrive --from {} --apply --yes -- /bin/cat", site.file());
+    let mut command = tool.command(&line);
+    command.current_dir(site.directory.path());
+    let output = wait::output(command).await;
+    let messages = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success() && messages.contains("set LEASEHOLD_FILTER"), "{messages}");
+    assert!(!String::from_utf8(output.stdout).unwrap().contains("sequenceNumber"));
+}

@@ -13,7 +13,7 @@ async fn with_one_item(handler: impl Fn(Value) -> Reply + Send + Sync + 'static)
 /// Asserts that the backfill retries the item for this `cause`, and has not counted it when it is interrupted.
 async fn assert_is_retried(orders: &Orders, line: &str, cause: &str) {
     let notes = orders.tool.interrupt_after(line, cause).await.concat();
-    assert_has(&notes, ["retrying for up to", "continues after 0 of 1"]);
+    assert_has(&notes, [cause, "retrying for up to", "continues after 0 of 1"]);
 }
 
 #[tokio::test]
@@ -45,4 +45,10 @@ async fn failure_inside_a_string_fails_the_item() {
         )
     };
     assert_is_retried(&with_one_item(handler).await, APPLY, "inside a string").await;
+}
+
+#[tokio::test]
+async fn server_error_fails_the_item() {
+    let orders = with_one_item(|_| Reply::ok(json!({ "statusCode": 500 }))).await;
+    assert_is_retried(&orders, APPLY, "statusCode from 500 to 599").await;
 }
