@@ -34,7 +34,8 @@ def unexcused(names, changelog=None):
     changelog = changelog or (ROOT / "CHANGELOG.md").read_text("utf-8")
     newest = changelog.split("\n## ")[1]
     steps = newest.partition(f"\n{STEPS_HEADING}\n")[2].partition("\n### ")[0]
-    code = " ".join(re.findall(r"`([^`]+)`", steps))
+    # Within one line, because a code block's fence would pair with the next name's backtick.
+    code = " ".join(re.findall(r"`([^`\n]+)`", steps))
     return sorted(name for name in names if not re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", code))
 
 

@@ -62,7 +62,8 @@ class Names(unittest.TestCase):
 class Exceptions(unittest.TestCase):
     def test_only_a_whole_name_in_the_newest_steps_is_excused(self):
         changelog = (
-            f"# Changelog\n\n## 2\n\n{release.STEPS_HEADING}\n\nFor `Store::put` and `run --old-flag`, prose.\n"
+            f"# Changelog\n\n## 2\n\n{release.STEPS_HEADING}\n\n```text\nquery\n```\n"
+            "\nFor `Store::put` and `run --old-flag`, prose.\n"
             f"\n### Changed\n\n`changed`\n\n## 1\n\n{release.STEPS_HEADING}\n\n`earlier`\n"
         )
         others = ["--old", "changed", "earlier", "prose"]
