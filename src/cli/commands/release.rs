@@ -9,7 +9,6 @@ use crate::cli::args::parse::seconds;
 use crate::cli::operator::{ToolError, leases};
 use crate::cli::output::text::{progress, report, warn, with_progress};
 use crate::cli::session::survey::survey_before_edit;
-use crate::cli::session::variables::{HANDLER, TARGET_TIMEOUT};
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
 
 #[derive(Debug, Args)]
@@ -19,18 +18,17 @@ pub(super) struct ReleaseArguments {
     /// Even if the lease has not expired
     #[arg(long)]
     force: bool,
-    /// How long a call of the handler may outlast its lease (default: a handler function's LEASEHOLD_TARGET_TIMEOUT_MS, or else 0)
+    /// How long a call of the handler may outlast its lease, unless it is a handler function (default: 0)
     #[arg(long, requires = "force", value_name = "SECONDS", value_parser = seconds)]
     grace: Option<Duration>,
 }
 
 impl ReleaseArguments {
     pub(super) fn needs(&self) -> Needs<'_> {
-        let waits_for_target = self.force && self.grace.is_none();
         Needs {
             lease_table: TableNeed::Always,
             handler: None,
-            valid_settings: if waits_for_target { &[HANDLER, TARGET_TIMEOUT] } else { &[] },
+            valid_settings: &[],
             table_stream: TableStream::Previous,
             changes_something: true,
             conflicts_with_backfill: false,
@@ -43,7 +41,7 @@ pub(super) async fn run(session: &Session, arguments: ReleaseArguments) -> Resul
     let ReleaseArguments { shard, force, grace } = arguments;
     let context = session.context()?;
     let shard = shard.id();
-    let force = force.then(|| grace.or(session.target_timeout).unwrap_or_default());
+    let force = force.then(|| grace.unwrap_or_default());
     let survey = survey_before_edit(context).await?;
     let Some(seized) = leases::seize(context, &survey, &shard, force).await? else {
         report(format!("{shard} has no owner; nothing was changed."));

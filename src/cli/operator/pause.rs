@@ -10,6 +10,7 @@ use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError};
 use crate::lease::protocol::next;
 use crate::lease::{Attributes, Change, Condition, Edit, OwnerId, PAUSED, Test, Update, Value};
+use crate::lineage::Rows;
 
 /// Every run notices a pause within 5 s; an acquisition that it sent before then is applied within a second.
 const NOTICED_WITHIN: Duration = Duration::from_secs(6);
@@ -71,20 +72,23 @@ pub(super) fn unfinished_edit(context: &StreamContext) -> ToolError {
     ToolError::new(Exit::Refused, text)
 }
 
-/// Waits until every run has noticed the pause and no shard is held.
+/// Waits until every run has noticed the pause and no shard is held. Returns how much longer a call may be running
+/// that `outlasts_lease` by this long (§calls-never-overlap).
 pub(crate) async fn wait_for_release(
     context: &StreamContext,
     timeout: Duration,
-) -> Result<(), ToolError> {
+    outlasts_lease: Duration,
+) -> Result<Duration, ToolError> {
     let stays = |error: ToolError| error.note("the pause stays in effect");
     let survey = Survey::read(context).await.map_err(stays)?;
     let all: Vec<_> = survey.shards.keys().map(String::as_str).collect();
-    let fresh = quiesce(context, &survey, &all, timeout).await;
-    if fresh.map_err(stays)?.pause == PauseState::Running {
+    let fresh = quiesce(context, &survey, &all, timeout).await.map_err(stays)?;
+    if fresh.pause == PauseState::Running {
         let text = format!("another command has resumed stream {}: pause it again", survey.key);
         return Err(ToolError::new(Exit::Refused, text));
     }
-    Ok(())
+    let expiry = all.iter().filter_map(|shard| fresh.row(shard)?.expiry).max();
+    Ok(expiry.map_or(Duration::ZERO, |at| (at.min(fresh.now) + outlasts_lease).since(fresh.now)))
 }
 
 /// The rows of a paused stream, once every run has noticed the pause and these shards are free.

@@ -148,8 +148,8 @@ impl FinalCalls<'_> {
                 "a window ended early because its state exceeded 1 MiB; keep less state, or shorten \
                  LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS"
             );
-            // The end is stored at once, because a replay in other batches would end the window at another record.
-            shard.lease.renew_now();
+            // A replay in other batches would end the window at another record, and never replace the next result.
+            self.lane.flush().await?;
         }
         self.attempts.free_slot(self.lane, slot).await;
         Ok(())

@@ -16,7 +16,8 @@
 //! A tumbling window's final call has a count of its own, with the same effects. It is never given up.
 //!
 //! The row counts only the calls of the records after its checkpoint. A lane may crash far beyond those, so after a
-//! [second crash](RecentCrashes), recovery goes on until it has passed every lane's position.
+//! [second crash](RecentCrashes), recovery goes on until it has passed every lane's position. A first crash is rarely a
+//! record's fault, so lanes only count it, and all go on at once.
 
 pub(super) mod isolation;
 
@@ -59,7 +60,7 @@ pub(super) struct RecentCrashes {
     /// Set after the second one, until recovery has passed the inherited positions or is blocked. Extending it after every
     /// crash would idle the other lanes for as long as the slowest needs to catch up.
     pub(super) is_extended: bool,
-    /// When this owner was last in recovery.
+    /// When this owner was last in recovery, or went on without it after a crash.
     pub(super) recovering_at: Option<Instant>,
 }
 
@@ -70,8 +71,10 @@ impl RecentCrashes {
         Self { is_extended, recovering_at: had_expired.then(Instant::now) }
     }
 
-    pub(super) fn to_store(&self) -> u32 {
-        let is_recent = self.recovering_at.is_some_and(|at| at.elapsed() < SECOND_CRASH);
+    /// A crash stays recent until the checkpoint `has_moved`, because the culprit's call may take long to crash.
+    pub(super) fn to_store(&self, has_moved: bool) -> u32 {
+        let is_recent =
+            self.recovering_at.is_some_and(|at| at.elapsed() < SECOND_CRASH || !has_moved);
         if self.is_extended { 2 } else { is_recent.into() }
     }
 }
@@ -97,12 +100,13 @@ pub(super) struct CrashTracker {
 
 impl CrashTracker {
     /// Starts recovery if the previous owner may have crashed: its lease `had_expired`, or the row counts a crash.
-    /// `grouping` is that of the first batch, if recovery starts.
+    /// `grouping` is that of the first batch, if recovery starts. A row that `stores_positions` counts recent crashes.
     pub(super) fn start(
         shard: &HeldShard,
         taken: &Taken,
         grouping: Grouping,
         lanes: &Lanes,
+        stores_positions: bool,
     ) -> Option<Self> {
         // A lease that was released in good order may still count an earlier owner's crashes.
         let stored = taken.row.progress().attempts.unwrap_or_default();
@@ -113,6 +117,11 @@ impl CrashTracker {
 
         let context = &shard.context;
         let policy = shard.crash_policy(grouping);
+        if stores_positions && !is_extended && !policy.may_have_crashed(stored) {
+            lock(&shard.crashes).recovering_at = Some(Instant::now());
+            return None;
+        }
+
         // Unlike the row's, these omit a call during which this run lost the lease.
         let attempts = shard.lease.watermark().attempts(0);
         let batch_size = u32::try_from(context.read.batch_size).unwrap_or(u32::MAX);

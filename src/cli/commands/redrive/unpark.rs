@@ -137,10 +137,8 @@ fn how_to_shorten_the_pause(batching: Batching) -> Option<String> {
     if is_transactional || has_tumbling_windows || size == 1 || window >= REPAIR_WINDOW {
         return None;
     }
-    // A run starts a call only if it has `TargetTimeoutMs` left, so a long timeout would stop the reader.
     Some(format!(
-        "for a shorter pause, press Ctrl-C, deploy with MaximumBatchingWindowInSeconds={} (and with your handler's \
-         timeout in TargetTimeoutMs, but only if that is under half of the reader's Timeout), repeat this command, and \
+        "for a shorter pause, press Ctrl-C, deploy with MaximumBatchingWindowInSeconds={}, repeat this command, and \
          then set the window back to {}",
         REPAIR_WINDOW.as_secs(),
         window.as_secs_f64()
