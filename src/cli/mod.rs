@@ -31,6 +31,7 @@ pub fn main() -> ExitCode {
         Ok(arguments) => {
             is_redrive = arguments.is_redrive();
             hint::remember(&arguments.global);
+            text::set_confirmed(arguments.global.yes);
             commands::run(arguments, help::command)
         }
         Err(help)

@@ -2,11 +2,10 @@
 
 use clap::Args;
 
+use super::redrive::confirm_release;
 use crate::cli::operator::ToolError;
 use crate::cli::operator::leases::{self, Unparked};
-use crate::cli::operator::paused::PauseState;
 use crate::cli::output::text::{report, say, say_table, warn};
-use crate::cli::overwrites;
 use crate::cli::parking::warn_of_parked_keys;
 use crate::cli::session::survey::survey_before_edit;
 use crate::cli::session::{Needs, Session, TableNeed, TableStream};
@@ -36,10 +35,10 @@ pub(super) async fn run(session: &Session, arguments: ParkedArguments) -> Result
     let context = session.context()?;
     let survey = survey_before_edit(context).await?;
     if let Some(key) = arguments.release {
-        let unparked = leases::unpark(context, &survey, &key).await?;
-        if survey.pause == PauseState::Running {
-            warn(overwrites::release_warning());
+        if survey.parked_keys().contains(key.as_str()) {
+            confirm_release(session, &survey, &key).await?;
         }
+        let unparked = leases::unpark(context, &survey, &key).await?;
         for Unparked { shard, .. } in unparked.iter().filter(|it| it.repeats) {
             warn(format!(
                 "the row of {shard} changed meanwhile, so the next run repeats what its faster lanes have handled \

@@ -52,7 +52,7 @@ pub(super) async fn run(session: &Session, arguments: PositionsArguments) -> Res
     entry.iter().for_each(|entry| session.warn_of_disagreement(context, entry));
     // Without an entry the tool may not see the setting, and leaving an open window out would lose it.
     let are_windows_off = entry.is_some() && session.known_window_length(entry).is_zero();
-    let json = serde_json::to_string_pretty(&Snapshot::of(&survey, are_windows_off)?);
+    let json = serde_json::to_string_pretty(&Snapshot::of(context, &survey, are_windows_off)?);
     let json = json.map_err(|error| ToolError::new(Exit::Failed, error.to_string()))?;
     let Some(path) = arguments.output.filter(|path| !is_dash(path)) else {
         return json.lines().try_for_each(say);

@@ -44,7 +44,7 @@ pub(crate) mod recreated;
 pub(crate) mod redrive;
 pub(crate) mod reset;
 pub(crate) mod reset_request;
-mod retry;
+pub(crate) mod retry;
 mod seek;
 pub(crate) mod skip;
 pub(crate) mod snapshot;

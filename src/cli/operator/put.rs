@@ -1,6 +1,5 @@
 //! Writes records to a stream: the limits of a request, and the retries of entries that Kinesis rejects.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use aws_sdk_kinesis::Client;
@@ -46,13 +45,13 @@ pub(crate) struct PutBatch {
 }
 
 impl PutBatch {
-    /// Whether `record` fits. Kinesis keeps no order within a request, so an `ordered` one has each key once.
-    pub(crate) fn accepts(&self, record: &NewRecord, ordered: bool) -> bool {
+    /// Whether `record` fits. Kinesis keeps no order within a request, so it has each key once.
+    pub(crate) fn accepts(&self, record: &NewRecord) -> bool {
         let repeats_key = || self.records.iter().any(|other| other.key == record.key);
         let has_room =
             self.records.len() < REQUEST_RECORDS && self.bytes + record.size() <= REQUEST_BYTES;
         // A record above `REQUEST_BYTES` is sent alone.
-        self.records.is_empty() || (has_room && !(ordered && repeats_key()))
+        self.records.is_empty() || (has_room && !repeats_key())
     }
 
     pub(crate) fn push(&mut self, record: NewRecord) {
@@ -74,14 +73,12 @@ pub(crate) struct Producer {
     pub(crate) written: usize,
     /// The last record that was written.
     pub(crate) last: Option<WrittenRecord>,
-    /// Whether a record was written before an earlier one with its key.
-    pub(crate) has_reordered: bool,
 }
 
 impl Producer {
     pub(crate) fn new(kinesis: &Client, stream: StreamName) -> Self {
         let kinesis = client_for(kinesis, &stream);
-        Self { kinesis, stream, written: 0, last: None, has_reordered: false }
+        Self { kinesis, stream, written: 0, last: None }
     }
 
     /// Writes all records of `batch`, unless `stop` ends the retries. An error names the first that is missing.
@@ -113,23 +110,20 @@ impl Producer {
     /// Makes one request, and removes the accepted records from `pending`.
     async fn attempt(&mut self, pending: &mut Vec<NewRecord>) -> Result<(), ToolError> {
         let results = self.request(pending).await?;
-        let mut rejected_keys = HashSet::new();
         let mut reason = None;
         let mut results = results.into_iter();
-        pending.retain(|record| match results.next() {
+        pending.retain(|_| match results.next() {
             Some(PutRecordsResultEntry {
                 shard_id: Some(shard),
                 sequence_number: Some(sequence),
                 error_code: None,
                 ..
             }) => {
-                self.has_reordered |= rejected_keys.contains(&record.key);
                 self.written += 1;
                 self.last = Some(WrittenRecord { shard, sequence });
                 false
             }
             rejection => {
-                rejected_keys.insert(record.key.clone());
                 reason = rejection.and_then(|entry| entry.error_code);
                 true
             }
@@ -218,13 +212,12 @@ mod tests {
     #[test]
     fn batch_stays_within_the_limits_of_a_request() {
         let small = record("a", "x");
-        assert!(batch(vec![small.clone(); 499]).accepts(&small, false));
-        assert!(!batch(vec![small.clone(); 500]).accepts(&small, false));
+        assert!(batch(vec![small.clone(); 499]).accepts(&record("c", "x")));
+        assert!(!batch(vec![small.clone(); 500]).accepts(&small));
         let large = record("b", vec![0; REQUEST_BYTES]);
-        assert!(batch([]).accepts(&large, false));
-        assert!(!batch([small.clone()]).accepts(&large, false));
-        assert!(!batch([small.clone()]).accepts(&small, true));
-        assert!(batch([small]).accepts(&record("c", "x"), true));
+        assert!(batch([]).accepts(&large));
+        assert!(!batch([small.clone()]).accepts(&large));
+        assert!(batch([small]).accepts(&record("c", "x")));
     }
 
     #[seeded::test]
@@ -232,7 +225,7 @@ mod tests {
         let mut producer = producer(|index, _| index % 2 == 0);
         let records = (0..9).map(|index| record("key", index.to_string()));
         producer.send(batch(records), &CancellationToken::new()).await.unwrap();
-        assert_eq!((producer.written, producer.has_reordered), (9, true));
+        assert_eq!(producer.written, 9);
     }
 
     #[seeded::test]
@@ -241,6 +234,6 @@ mod tests {
         let records = [record("a", "x"), record("b", "xx"), record("c", "xxx")];
         let error = producer.send(batch(records), &CancellationToken::new()).await.unwrap_err();
         assert!(error.to_string().ends_with("the first unconfirmed record is line 2"), "{error}");
-        assert_eq!((producer.written, producer.has_reordered), (2, false));
+        assert_eq!(producer.written, 2);
     }
 }

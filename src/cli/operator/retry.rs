@@ -14,7 +14,7 @@ pub(super) fn backoff() -> Backoff {
 }
 
 /// Makes a call, and repeats it for some seconds while it fails transiently.
-pub(super) async fn retry<T, E, F>(call: impl Fn() -> F) -> Result<T, ToolError>
+pub(crate) async fn retry<T, E, F>(call: impl Fn() -> F) -> Result<T, ToolError>
 where
     E: Into<ToolError>,
     F: Future<Output = Result<T, E>>,

@@ -18,8 +18,9 @@ static TYPED: OnceLock<Vec<(&'static str, String)>> = OnceLock::new();
 
 /// Stores the options that every suggested command repeats.
 pub(in crate::cli) fn remember(global: &GlobalArguments) {
-    let GlobalArguments { stream, table, namespace, function, profile, region, endpoint_url } =
-        global;
+    let GlobalArguments {
+        stream, table, namespace, function, profile, region, endpoint_url, ..
+    } = global;
     let options = [
         ("--profile", profile),
         ("--region", region),

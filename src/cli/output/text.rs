@@ -25,6 +25,9 @@ static DISPLAYS: LazyLock<MultiProgress> =
 /// Whether standard output carries JSON or a file's contents, so that lines for people go to standard error.
 static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
 
+/// Whether `--yes` was given.
+static IS_CONFIRMED: AtomicBool = AtomicBool::new(false);
+
 /// How long a question waits for a program such as `tee` to show the warnings before it.
 const PIPE_DELAY: Duration = Duration::from_millis(200);
 
@@ -95,10 +98,25 @@ pub(in crate::cli) async fn with_progress<T>(
     work.await
 }
 
-/// Asks a yes-or-no question if standard input is a terminal, and fails unless the answer is yes.
+pub(in crate::cli) fn set_confirmed(is_confirmed: bool) {
+    IS_CONFIRMED.store(is_confirmed, Ordering::Relaxed);
+}
+
+/// Whether `--yes` has accepted this command's risks.
+pub(in crate::cli) fn is_confirmed() -> bool {
+    IS_CONFIRMED.load(Ordering::Relaxed)
+}
+
+/// Fails unless `--yes` or the operator accepts a risk to records.
 pub(in crate::cli) fn confirm(question: &str) -> Result<(), ToolError> {
+    if is_confirmed() { Ok(()) } else { ask(question) }
+}
+
+/// Asks a yes-or-no question, and fails unless the answer is yes. A pipe gives no answer, since it may hold data.
+pub(in crate::cli) fn ask(question: &str) -> Result<(), ToolError> {
     if !stdin().is_terminal() {
-        return Ok(());
+        let text = "without a terminal, this needs --yes; nothing was changed";
+        return Err(ToolError::new(Exit::Refused, text));
     }
     let mut answer = String::new();
     let asked = DISPLAYS.suspend(|| {
@@ -171,6 +189,11 @@ pub(in crate::cli) fn warn(line: impl AsRef<str>) {
     let label = style("warning:").for_stderr().yellow().bold();
     let line = printable(&with_typed_options(line.as_ref()));
     let _ = DISPLAYS.suspend(|| writeln!(stderr(), "{label} {line}"));
+}
+
+/// Prints a remark that needs no confirmation to standard error.
+pub(in crate::cli) fn note(line: impl AsRef<str>) {
+    progress(format!("note: {}", with_typed_options(line.as_ref())));
 }
 
 /// Like [`warn`], but prints the same line only once.

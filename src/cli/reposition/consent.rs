@@ -8,14 +8,7 @@ use crate::cli::output::hint::Hint;
 use crate::cli::output::text::{confirm, count, dry_run, plan, report, warn, with_progress};
 use crate::cli::session::Session;
 
-/// The options `--apply` and `--yes`.
-#[derive(Clone, Copy)]
-pub(in crate::cli) struct Consent {
-    pub(in crate::cli) apply: bool,
-    pub(in crate::cli) yes: bool,
-}
-
-/// Prints the warnings and applies the moves. On a terminal, any warning needs a confirmation.
+/// Prints the warnings and applies the moves. Any warning needs a confirmation.
 ///
 /// Returns the state of the stream afterwards, or `None` for a dry run.
 pub(in crate::cli) async fn finish(
@@ -24,17 +17,17 @@ pub(in crate::cli) async fn finish(
     moves: &[Move],
     unwritten: Unwritten<'_>,
     warnings: &[String],
-    consent: Consent,
+    apply: bool,
 ) -> Result<Option<PauseState>, ToolError> {
     let context = session.context()?;
     warnings.iter().for_each(warn);
     survey.allows(moves)?;
     let shards = count(moves.len(), "shard");
     let key = context.stream_key();
-    if !consent.apply {
+    if !apply {
         return dry_run(format!("move {shards} of {key}")).map(|()| None);
     }
-    if !(warnings.is_empty() || consent.yes) {
+    if !warnings.is_empty() {
         confirm(&format!("Move {shards} of {key} anyway?"))?;
     }
     // One may have begun while the plan was made, or the question was open.

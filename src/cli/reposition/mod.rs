@@ -5,6 +5,6 @@ pub(super) mod owed;
 mod plan;
 pub(super) mod warnings;
 
-pub(super) use self::consent::{Consent, finish};
+pub(super) use self::consent::finish;
 pub(super) use self::plan::{ForwardMove, Plan, move_lines};
 pub(super) use self::warnings::ConsumerSettings;

@@ -26,7 +26,7 @@ use super::sign_in;
 use crate::aws::reloading_credentials;
 use crate::cli::args::global::GlobalArguments;
 use crate::cli::operator::{Exit, ToolError};
-use crate::cli::output::text::warn_once;
+use crate::cli::output::hint::quoted;
 use crate::config::StreamRole;
 use crate::environment::profiles;
 use crate::environment::stream_role::aws_for_streams;
@@ -40,8 +40,10 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 const _: () = assert!(ATTEMPTS as u64 * ATTEMPT_TIMEOUT.as_secs() > PROCESS_TIMEOUT.as_secs());
 
 pub(super) async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolError> {
+    let of_function = || FunctionName::parse(global.function.as_ref()?)?.region();
+    let region = global.region.as_deref().or_else(of_function);
     if global.profile.is_none() {
-        warn_of_ignored_profile().await;
+        require_no_ignored_profile(region.is_some()).await?;
     }
     let http = crate::sdk::http_client();
     let mut loader = aws_config::defaults(crate::aws::behavior_version())
@@ -53,8 +55,7 @@ pub(super) async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolE
     if let Some(profile) = &global.profile {
         loader = loader.profile_name(profile);
     }
-    let of_function = || FunctionName::parse(global.function.as_ref()?)?.region();
-    if let Some(region) = global.region.as_deref().or_else(of_function) {
+    if let Some(region) = region {
         loader = loader.region(Region::new(region.to_owned()));
     }
     if let Some(url) = &global.endpoint_url {
@@ -71,20 +72,24 @@ pub(super) async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolE
     sign_in::load(aws, http, global.profile.as_deref(), &region).await.map(reloading_credentials)
 }
 
-/// Warns if only `AWS_DEFAULT_PROFILE` selects a profile, which the AWS CLI and SAM follow, but the SDK does not.
-/// Following it would move existing scripts to another account, and refusing would stop them.
-async fn warn_of_ignored_profile() {
+/// Fails if the AWS CLI would take the keys or the region from the profile in `AWS_DEFAULT_PROFILE`. The SDK ignores that
+/// variable, also in a reader on this machine, and would use another account or region.
+async fn require_no_ignored_profile(has_region: bool) -> Result<(), ToolError> {
     let value = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let Some(ignored) = value("AWS_DEFAULT_PROFILE").filter(|name| name != "default") else {
-        return;
+        return Ok(());
     };
-    let keys = EnvironmentVariableCredentialsProvider::new();
-    if value("AWS_PROFILE").is_none() && keys.provide_credentials().await.is_err() {
-        warn_once(format!(
-            "this tool ignores AWS_DEFAULT_PROFILE, and may act on another account: to use the profile {ignored}, \
-             name it in AWS_PROFILE or --profile"
-        ));
+    let has_region = has_region || value("AWS_REGION").or(value("AWS_DEFAULT_REGION")).is_some();
+    let has_keys =
+        EnvironmentVariableCredentialsProvider::new().provide_credentials().await.is_ok();
+    if value("AWS_PROFILE").is_some() || (has_keys && has_region) {
+        return Ok(());
     }
+    let text = format!(
+        "this tool does not follow AWS_DEFAULT_PROFILE: set AWS_PROFILE={}, or use --profile",
+        quoted(&ignored)
+    );
+    Err(ToolError::new(Exit::Usage, text))
 }
 
 /// `aws` with the credentials of the stream role, if one is set.

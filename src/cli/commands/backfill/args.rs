@@ -21,7 +21,7 @@ pub(in crate::cli) struct BackfillArguments {
     /// How long before and after the scan changes are read; shorten it only for tests
     #[arg(long, default_value = "60", value_name = "SECONDS", value_parser = seconds)]
     pub(super) margin: Duration,
-    /// Discard an unfinished backfill, and start over; the transaction tables must be empty, even with --yes
+    /// Discard an unfinished backfill, and start over; the transaction tables must be empty, even with --force
     #[arg(long)]
     pub(super) restart: bool,
     /// Pause the stream, deliver the items, and resume
@@ -30,9 +30,9 @@ pub(in crate::cli) struct BackfillArguments {
     /// Only print the plan, which is the default
     #[arg(long, conflicts_with = "apply")]
     dry_run: bool,
-    /// Do not ask after a warning; accept transaction tables that have items, and an outbox that is emptied
-    #[arg(long, short)]
-    pub(super) yes: bool,
+    /// Accept transaction tables that have items, and an outbox that is emptied
+    #[arg(long)]
+    pub(super) force: bool,
     #[command(flatten)]
     pub(super) program: ProgramArguments,
 }

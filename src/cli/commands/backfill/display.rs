@@ -128,7 +128,7 @@ impl Display {
         let is_new = self.empty_tables.borrow_mut().insert(table.to_owned());
         is_new.then(|| {
             format!(
-                "the table {table} is empty, although this backfill wrote to it; --yes accepts that. Unless it is \
+                "the table {table} is empty, although this backfill wrote to it; --force accepts that. Unless it is \
                  emptied on purpose, as an outbox is, it lacks the delivered items: empty the view and add --restart"
             )
         })

@@ -25,13 +25,12 @@ pub(super) struct Feed {
     queue: mpsc::Receiver<QueuedRecord>,
     /// The item that ended the previous batch.
     held: Option<QueuedRecord>,
-    ordered: bool,
     /// Whether the records are typed on a terminal.
     pub(super) is_interactive: bool,
 }
 
 impl Feed {
-    pub(super) fn start(reader: RecordReader, inputs: Vec<Input>, ordered: bool) -> Self {
+    pub(super) fn start(reader: RecordReader, inputs: Vec<Input>) -> Self {
         let is_interactive = inputs.contains(&Input::File("-".into())) && stdin().is_terminal();
         let (sender, queue) = mpsc::channel(QUEUED_RECORDS);
         let room = Arc::new(Semaphore::new(QUEUED_BYTES as usize));
@@ -49,7 +48,7 @@ impl Feed {
                 let _ = sender.blocking_send(Err(error));
             }
         });
-        Self { queue, held: None, ordered, is_interactive }
+        Self { queue, held: None, is_interactive }
     }
 
     /// The next batch, or `None` at the end. An error of the input follows the records before it.
@@ -64,7 +63,7 @@ impl Feed {
         batch.push(first);
         while let Ok(Some(next)) = timeout_at(deadline, self.queue.recv()).await {
             match next {
-                Ok((record, _)) if batch.accepts(&record, self.ordered) => batch.push(record),
+                Ok((record, _)) if batch.accepts(&record) => batch.push(record),
                 other => {
                     self.held = Some(other);
                     break;

@@ -22,7 +22,7 @@ use crate::cli::operator::put::{Producer, WrittenRecord};
 use crate::cli::operator::streams::describe;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::hint::quoted;
-use crate::cli::output::text::{ProgressDisplay, count, progress, report, say, short_shard, warn};
+use crate::cli::output::text::{ProgressDisplay, count, progress, report, say, short_shard};
 use crate::cli::session::Account;
 use crate::source::StreamName;
 use crate::util::signals::Signals;
@@ -51,17 +51,13 @@ pub(super) struct PutArguments {
     /// Take each partition key from this JSON field, such as customer.id
     #[arg(long, value_name = "FIELD", conflicts_with = "key")]
     key_field: Option<String>,
-    /// Keep the order of records with the same key, which takes more requests
-    #[arg(long)]
-    ordered: bool,
     /// Check and count the records, and put none
     #[arg(long)]
     dry_run: bool,
 }
 
 pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Result<(), ToolError> {
-    let PutArguments { mut name, mut files, data, format, key, key_field, ordered, dry_run } =
-        options;
+    let PutArguments { mut name, mut files, data, format, key, key_field, dry_run } = options;
     if global.stream.is_some() || name.as_deref().is_some_and(is_dash) {
         files.splice(..0, name.take());
     }
@@ -76,9 +72,6 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
     let named_file = data.iter().find_map(|text| named_file(text)).map(str::to_owned);
     let inputs = inputs(files, data)?;
     let keys = KeySource::new(key, key_field);
-    if ordered && keys == KeySource::Random {
-        return Err(ToolError::new(Exit::Usage, "--ordered needs --key or --key-field"));
-    }
     let account = Account::open(global).await?;
     account.stack.announce();
     let file_as_stream = |error: ToolError| match name.as_deref().is_some_and(Path::is_file) {
@@ -115,7 +108,7 @@ pub(super) async fn run(global: &GlobalArguments, options: PutArguments) -> Resu
         return say(format!("Dry run: would put {} into {stream}.", count(records, "record")));
     }
     let producer = Producer::new(&kinesis, stream.clone());
-    put(producer, Feed::start(reader, inputs, ordered), &stream).await
+    put(producer, Feed::start(reader, inputs), &stream).await
 }
 
 /// The existing file that a text names in the manner of the AWS CLI or of curl.
@@ -166,9 +159,6 @@ async fn put(mut producer: Producer, mut feed: Feed, stream: &StreamName) -> Res
         Err(ToolError::interrupted())
     };
     let result = sending.await;
-    if producer.has_reordered {
-        warn("retries changed the order of records with the same key; --ordered prevents that");
-    }
     let records = count(producer.written, "record");
     result.map_err(|error| error.note(format!("stopped after putting {records}")))?;
     report(match producer.last.filter(|_| producer.written == 1) {

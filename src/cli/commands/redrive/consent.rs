@@ -1,4 +1,4 @@
-//! Warnings of what a redrive's options risk, after which `--apply` asks on a terminal. With a queue or a bucket,
+//! Warnings of what a redrive's options risk, after which `--apply` asks. With a queue or a bucket,
 //! they come before any batch is collected, because a question that is left open would hide a queue's messages.
 
 use super::RedriveArguments;
@@ -19,22 +19,25 @@ pub(super) fn confirm_losses(
 ) -> Result<(), ToolError> {
     let is_deleted = matches!(from, RedriveSource::Destination(_));
     let warning = match (target.file(), arguments.unconfirmed.into()) {
-        (Some(file), _) if has_receipts && is_deleted => format!(
-            "this DELETES the batches from {from} and commits none of their writes, because jsonl: only copies them \
-             to {file:?}; --export copies them and deletes nothing"
-        ),
+        (Some(file), _) if has_receipts && is_deleted => {
+            let warning = format!(
+                "this DELETES the batches from {from} and commits none of their writes, because jsonl: only copies \
+                 them to {file:?}; --export copies them and deletes nothing"
+            );
+            return warn_and_ask(warning, arguments);
+        }
         (Some(_), _) | (None, Unconfirmed::Keep) => return Ok(()),
         (None, Unconfirmed::Delete) => {
             "this DELETES the records in doubt, which a dry run lists, without applying them: if no run has handled \
              them, their writes are lost"
-                .to_owned()
         }
         (None, Unconfirmed::Apply) => {
             "this APPLIES the records in doubt, which a dry run lists: if a run has handled them, they count twice"
-                .to_owned()
         }
     };
-    warn_and_ask(warning, arguments)
+    // `--unconfirmed` is its own answer.
+    warn(warning);
+    Ok(())
 }
 
 /// Warns if the options may leave a parked key's earlier batch behind. Any shard's parked keys count, because a key's
@@ -46,7 +49,8 @@ pub(super) fn confirm_selection(
     if arguments.selects_all() || !survey.has_parked_keys() {
         return Ok(());
     }
-    warn_and_ask(overwrites::selection_warning(), arguments)
+    warn(overwrites::selection_warning());
+    confirm(if arguments.export.is_some() { "Export anyway?" } else { "Redrive anyway?" })
 }
 
 /// Warns if a file's batches failed in another function than the reader's handler. A file may go to any reader,
@@ -102,5 +106,5 @@ pub(super) fn confirm_trial(
 
 fn warn_and_ask(warning: String, arguments: &RedriveArguments) -> Result<(), ToolError> {
     warn(warning);
-    if arguments.apply && !arguments.yes { confirm("Redrive anyway?") } else { Ok(()) }
+    if arguments.apply { confirm("Redrive anyway?") } else { Ok(()) }
 }

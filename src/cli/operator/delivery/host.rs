@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::iter::repeat_n;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -252,7 +253,12 @@ impl<J: Journal> Host for ToolHost<'_, J> {
     }
 
     async fn prepare(&mut self, work: &mut Work, before: Attempts) -> Result<Prepared<()>, Halt> {
+        let awaits_code = credentials::until_loaded().now_or_never().is_none();
         self.take_turn().await?;
+        // A backfill has no heartbeat meanwhile, so another one may have taken its place.
+        if awaits_code && matches!(self.settings.on_failure, OnFailure::Retry) {
+            return Err(Halt::Outdated);
+        }
         let batch = work.batch(|records| self.batch_of(records));
         self.called = batch.len();
         Ok(Prepared { batch, before, call: () })

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::document::StoredBatch;
 use crate::cli::operator::survey::Survey;
+use crate::lease::Checkpoint;
+use crate::lineage::Rows;
 use crate::record::{Record, SequenceNumber};
 
 /// A record's sequence number, and its index if it is part of an aggregate.
@@ -28,6 +30,41 @@ pub(super) fn predecessors<'a>(
     })
 }
 
+/// Those of a batch's `records` whose keys are not parked, if the reader has gone on after the batch. Both come from one
+/// read of the rows, because a run stores a parked key no later than the checkpoint after its batch.
+pub(super) fn overtaken(
+    survey: &Survey,
+    shard: &str,
+    records: &[Record],
+) -> BTreeSet<SequenceNumber> {
+    let has_gone_on = match survey.row(shard).and_then(|row| row.checkpoint.as_ref()) {
+        // No row says anything about these batches.
+        _ if survey.opened_at.is_none() || survey.recreated.is_some() => false,
+        Some(Checkpoint::At(sequence)) => records.iter().all(|it| it.sequence < *sequence),
+        _ => survey.is_finished(shard) || !survey.shards.contains_key(shard),
+    };
+    let parked = survey.parked_keys();
+    let is_parked =
+        |it: &Record| it.partition_key.as_deref().is_some_and(|key| parked.contains(key));
+    records
+        .iter()
+        .filter(|it| has_gone_on && !is_parked(it))
+        .map(|it| it.sequence.clone())
+        .collect()
+}
+
+/// The `unhandled` batches that begin with a record of `batch`, whose records have these `numbers`. The batches of other
+/// lanes overlap it too, but share no record with it.
+pub(super) fn copies<'a>(
+    batch: &StoredBatch,
+    numbers: &BTreeSet<RecordNumber>,
+    unhandled: &'a BTreeSet<StoredBatch>,
+) -> impl Iterator<Item = &'a StoredBatch> {
+    let overlaps =
+        |next: &&StoredBatch| next.shard == batch.shard && Some(&next.start()) <= numbers.last();
+    unhandled.iter().take_while(overlaps).filter(|next| numbers.contains(&next.start()))
+}
+
 /// One shard's handled batches that are not deleted yet, without transactions.
 ///
 /// After an owner's crash, a key's records may be stored both as `[1, 2, 3]` and as `[2]`. If the first batch were
@@ -47,11 +84,7 @@ impl Deletions {
         numbers: &BTreeSet<RecordNumber>,
         unhandled: &BTreeSet<StoredBatch>,
     ) {
-        let overlapping = unhandled
-            .iter()
-            .take_while(|next| next.shard == batch.shard && Some(&next.start()) <= numbers.last());
-        // The batches of other lanes overlap too, but share no record with this one.
-        let last_copy = overlapping.filter(|next| numbers.contains(&next.start())).last();
+        let last_copy = copies(batch, numbers, unhandled).last();
         self.waiting.insert((numbers.last().cloned(), batch.id.clone()), last_copy.cloned());
     }
 

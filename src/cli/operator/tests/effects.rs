@@ -252,7 +252,7 @@ async fn saved_positions_undo_a_reset_even_after_a_split() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("positions.json");
     let mut file = NewFile::create(&path).unwrap();
-    let snapshot = Snapshot::of(&site.survey().await, false).unwrap();
+    let snapshot = Snapshot::of(&site.context, &site.survey().await, false).unwrap();
     file.write_line(&serde_json::to_string(&snapshot).unwrap()).unwrap();
     file.finish().unwrap();
     assert_fails(NewFile::create(&path).map(drop), Exit::Usage, "already exists");

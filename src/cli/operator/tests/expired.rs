@@ -22,7 +22,7 @@ impl Site {
     }
 
     pub(super) async fn save(&self) -> Snapshot {
-        Snapshot::of(&self.survey().await, false).unwrap()
+        Snapshot::of(&self.context, &self.survey().await, false).unwrap()
     }
 
     /// For how many whole hours a restore would lack records.

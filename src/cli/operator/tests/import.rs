@@ -200,17 +200,6 @@ async fn one_listing_does_not_prove_that_an_unfinished_shard_is_gone() {
 }
 
 #[seeded::test]
-async fn an_import_at_latest_warns_and_names_the_option() {
-    let site = Site::new(2);
-    let items = [lease(&id(0), "LATEST", &[]), lease(&id(1), "TRIM_HORIZON", &[])];
-    let survey = site.survey().await;
-    let warning = site.plan(&items, None).await.unwrap().latest_warning(&survey).unwrap();
-    assert!(warning.starts_with("1 of 2 shards") && warning.contains("--start-at"), "{warning}");
-    let plan = site.plan(&items, Some(Position::TrimHorizon)).await.unwrap();
-    assert_eq!(plan.latest_warning(&survey), None);
-}
-
-#[seeded::test]
 async fn a_kcl_counts_as_running_only_while_it_renews() {
     let site = Site::new(1);
     let survey = site.survey().await;

@@ -251,7 +251,7 @@ async fn a_backup_taken_during_a_pause_is_restored_exactly() {
         payments.redrive(Unconfirmed::Keep).await;
         // These have arrived, and are not in the backup.
         payments.put(10..20).await;
-        let positions = Snapshot::of(&site.survey().await, false).unwrap();
+        let positions = Snapshot::of(&site.context, &site.survey().await, false).unwrap();
         pause::resume(&site.context, false).await.unwrap();
         payments.run(fixed()).await;
         payments.give_up(20..30).await;

@@ -48,7 +48,7 @@ async fn rewind_writes_only_the_shards_that_it_may_replay() {
 async fn restore_writes_only_the_shards_that_were_unfinished() {
     for rounds in [2, 20] {
         let mut site = Site::aged("orders", rounds).await;
-        let saved = Snapshot::of(&site.survey().await, false).unwrap();
+        let saved = Snapshot::of(&site.context, &site.survey().await, false).unwrap();
         site.put(3 * rounds, "a");
         site.reshard(3 * rounds, "b");
         site.catch_up().await;

@@ -39,7 +39,8 @@ async fn plan_replays_finished_records_and_calls_none_unhandled() {
 
         let context = &lanes.site.context;
         let survey = lanes.site.survey().await;
-        let restore = Snapshot::of(&survey, false).unwrap().moves(&survey).unwrap();
+        let restore =
+            Snapshot::of(&lanes.site.context, &survey, false).unwrap().moves(&survey).unwrap();
         assert_eq!(effect::assess(context, &survey, restore.clone()).await[0].1, Replays);
         assert_eq!(effect::rewind_only(context, &survey, restore).await.unwrap().0[0].1, Replays);
 
