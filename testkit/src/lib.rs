@@ -83,6 +83,7 @@ pub mod seed;
 pub mod streams;
 pub mod tally;
 pub mod target;
+pub mod terminal;
 mod world;
 
 use leasehold_loopback::server;

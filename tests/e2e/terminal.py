@@ -1,6 +1,9 @@
 """A user's terminal, in which the steps of a page are typed and their output is compared."""
 
+import contextlib
 import itertools
+import os
+import re
 import shlex
 import signal
 import subprocess
@@ -14,6 +17,9 @@ POLL_SECONDS = 0.2
 # Each repetition starts a program, which costs up to a second of CPU time.
 REPEAT_SECONDS = 3
 NUMBERS = itertools.count(1)
+# Only our own programs get a keyboard. Another might wait for an answer that no page gives.
+ASKS = re.compile(r"\bleasehold |delete_from\.py")
+PROMPT = " [y/N] "
 
 
 class Terminal:
@@ -53,17 +59,21 @@ class Terminal:
         return read(log)
 
     def run(self, command, meanwhile=lambda: None):
-        """Returns the command's output. `meanwhile` is called repeatedly until the command ends."""
+        """Answers the command's questions, and returns its output. Calls `meanwhile` repeatedly until it ends."""
 
         def has_ended():
             meanwhile()
+            answer(log, keyboard)
             return process.poll() is not None
 
         log = self.new_log(command)
         save = f"{{ export -p; printf 'cd %q\\n' \"$PWD\"; }} >{shlex.quote(str(self.state))}"
         # -a exports every assignment, so that it is saved.
-        with self.spawn(f"set -a\n{command} || exit\n{save}", log) as process:
-            self.wait_for(command, has_ended)
+        script = f"set -a\n{command} || exit\n{save}"
+        with pseudo_terminal() as (keyboard, terminal):
+            stdin = terminal if ASKS.search(command) else subprocess.DEVNULL
+            with self.spawn(script, log, stdin) as process:
+                self.wait_for(command, has_ended)
         if process.returncode:
             raise EmulatorError(f"`{command}` ended with status {process.returncode}:\n{ending(read(log))}")
         return read(log)
@@ -75,10 +85,10 @@ class Terminal:
         log.touch()
         return log
 
-    def spawn(self, script, log):
-        redirected = f"exec >{shlex.quote(str(log))} 2>&1\n. {shlex.quote(str(self.state))}\n{script}"
+    def spawn(self, script, log, stdin=subprocess.DEVNULL):
+        redirected = f"exec >>{shlex.quote(str(log))} 2>&1\n. {shlex.quote(str(self.state))}\n{script}"
         command = ["bash", "-o", "pipefail", "-c", redirected]
-        return process_group(command, env=self.environment, stdin=subprocess.DEVNULL)
+        return process_group(command, env=self.environment, stdin=stdin)
 
     def wait_for(self, command, probe):
         deadline = time.monotonic() + self.seconds
@@ -87,6 +97,28 @@ class Terminal:
             if time.monotonic() > deadline:
                 raise EmulatorError(f"waited {self.seconds} s for `{command}`")
             time.sleep(POLL_SECONDS)
+
+
+@contextlib.contextmanager
+def pseudo_terminal():
+    keyboard, terminal = os.openpty()
+    try:
+        yield keyboard, terminal
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+
+
+def answer(log, keyboard):
+    """If the output ends with a question, types yes. A test's editor would repeat its mistake, so it gets no."""
+    printed = read(log)
+    if not printed.endswith(PROMPT):
+        return
+    keys = b"n\n" if printed.endswith(f"Edit again?{PROMPT}") else b"y\n"
+    # The echo comes first, so that the command's next line follows it.
+    with log.open("ab") as screen:
+        screen.write(keys)
+    os.write(keyboard, keys)
 
 
 def read(log):

@@ -51,6 +51,7 @@ use leasehold_testkit::child;
 use leasehold_testkit::moto::ACCOUNT;
 use leasehold_testkit::producer::Producer;
 use leasehold_testkit::runtime::Invocation;
+use leasehold_testkit::terminal::{self, Typed};
 use leasehold_testkit::wait::{self, within};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -91,6 +92,20 @@ impl Tool {
         let texts = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         assert_eq!(output.status.code(), Some(code), "{line}: {texts:#?}");
         texts
+    }
+
+    /// Types a command into a terminal, answers its questions with yes, and asserts that it exits with `code`.
+    async fn agreeing(&self, line: &str, code: i32) -> Typed {
+        let typed = terminal::run(self.command(line), terminal::agree).await;
+        assert_eq!(typed.code, Some(code), "{line}: {typed:#?}");
+        typed
+    }
+
+    /// Types a command into a terminal, and answers no. Asserts that it asks, and then exits with 5.
+    async fn declining(&self, line: &str) -> Typed {
+        let typed = terminal::run(self.command(line), terminal::decline).await;
+        assert!(typed.code == Some(5) && typed.questions().len() == 1, "{line}: {typed:#?}");
+        typed
     }
 
     async fn ok(&self, line: &str) -> String {

@@ -13,6 +13,7 @@ use leasehold_testkit::moto::{ACCOUNT, Moto};
 use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::streams::Table;
 use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::terminal::{self, Typed};
 use leasehold_testkit::wait::{self, until};
 use leasehold_testkit::{World, child};
 use serde_json::{Value, json};
@@ -266,20 +267,36 @@ impl Site {
         final_output(&reader).await;
     }
 
-    /// Asserts that a command exits with `code`, and returns its standard output and error.
+    /// Like [`Self::attempt`], and asserts that the command exits with `code`.
     pub(super) async fn run(&self, line: &str, code: i32) -> [String; 2] {
         let (exit_code, texts) = self.attempt(line).await;
         assert_eq!(exit_code, Some(code), "{line}: {texts:#?}");
         texts
     }
 
-    /// Returns a command's exit code, and its standard output and error.
+    /// Types a command, and answers its questions with yes. Returns its exit code, and its standard output and error.
     pub(super) async fn attempt(&self, line: &str) -> (Option<i32>, [String; 2]) {
+        let typed = self.type_in(line, terminal::agree).await;
+        (typed.code, [typed.stdout, typed.screen])
+    }
+
+    /// Types a command into a terminal, where `agrees` answers its questions.
+    pub(super) async fn type_in(&self, line: &str, agrees: fn(&str) -> bool) -> Typed {
+        terminal::run(self.command(line), agrees).await
+    }
+
+    /// Runs a command without a terminal, asserts that it exits with `code`, and returns its standard output and error.
+    pub(super) async fn scripted(&self, line: &str, code: i32) -> [String; 2] {
+        let output = wait::output(self.command(line)).await;
+        let texts = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        assert_eq!(output.status.code(), Some(code), "{line}: {texts:#?}");
+        texts
+    }
+
+    fn command(&self, line: &str) -> std::process::Command {
         let mut command = self.tool.command(line);
         command.current_dir(self.folder.path());
-        let output = wait::output(command).await;
-        let texts = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-        (output.status.code(), texts)
+        command
     }
 
     /// Sends a signal to a command once it has paused the stream, and returns its standard error. Meanwhile an owner
