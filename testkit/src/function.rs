@@ -27,6 +27,9 @@ const CLOCK_TICKS: u64 = 100;
 /// How long the pipes may stay open after the process has exited.
 const LAST_OUTPUT: Duration = Duration::from_secs(30);
 
+/// Lambda's default timeout, which a `lambda:` handler has unless a test gives another.
+const TARGET_TIMEOUT_MS: &str = "3000";
+
 /// How a [`Function`] is started.
 #[derive(Clone, Debug)]
 #[must_use = "nothing runs until it is spawned"]
@@ -87,6 +90,9 @@ impl Builder {
             ("AWS_LAMBDA_INITIALIZATION_TYPE", "on-demand"),
         ]);
         command.env("AWS_LAMBDA_RUNTIME_API", runtime.address().to_string());
+        if self.env.get("LEASEHOLD_HANDLER").is_some_and(|it| it.starts_with("lambda:")) {
+            command.env("LEASEHOLD_TARGET_TIMEOUT_MS", TARGET_TIMEOUT_MS);
+        }
         command.args(&self.args).envs(&self.env);
         let spawned = Instant::now();
         let mut child = command

@@ -12,7 +12,12 @@ ROOT = Path(__file__).resolve().parents[2]
 
 ACCOUNT, REGION = "123456789012", "us-east-1"
 STACK_UUID = "5f0b1d4e-7c0a-4c56-9d6e-2b3f8a1c9e70"
-REQUIRED = {"StreamName": "orders", "TargetFunctionName": "handle"}
+
+
+def with_required(given):
+    """These parameters, and those that every stack needs. Without TargetFunctionName, a test gives any timeout itself."""
+    timeout = {} if given.get("TargetFunctionName") == "" else {"TargetTimeoutMs": 5000}
+    return {"StreamName": "orders", "TargetFunctionName": "handle"} | timeout | given
 
 
 def arn(service, resource, region=REGION):
@@ -49,13 +54,13 @@ def allows(name, value, parameters=PARAMETERS):
 
 
 class Stack:
-    """A stack with these parameters, beside REQUIRED and the defaults. Its resource X has the name `NAME-X`."""
+    """A stack with these parameters, beside the required ones and the defaults. Its resource X has the name `NAME-X`."""
 
     def __init__(self, name="live", template=TEMPLATE, **given):
         self.template = template
         defaults = {key: parameter.get("Default") for key, parameter in template["Parameters"].items()}
         self.name = name
-        self.parameters = {key: str(value) for key, value in (defaults | REQUIRED | given).items()}
+        self.parameters = {key: str(value) for key, value in (defaults | with_required(given)).items()}
         self.check()
         self.resources = {
             key: self.resolve(resource["Properties"])
