@@ -391,7 +391,7 @@ test("so do another account's consumer, function and destination", () => {
   for (const [resource, props] of [
     ["stream", { streamArn: `arn:aws:kinesis:us-east-1:${ACCOUNT}:stream/own,${FOREIGN_STREAM}` }],
     ["consumer", { consumerArn: `${FOREIGN_STREAM}/consumer/app:1769846400` }],
-    ["function", { handlerSetting: `lambda:${foreign("lambda", "function:handle")}` }],
+    ["function", { handlerSetting: `lambda:${foreign("lambda", "function:handle")}`, targetTimeoutMs: "3000" }],
     ["destination", { onFailure: foreign("sqs", "failed") }],
     ["destination", { onFailure: "arn:aws:s3:::failed", onFailureBucketOwner: "111122223333" }],
   ] as const) {
@@ -426,6 +426,22 @@ test("consumers keep their tags with a warning, unless tagConsumers decides", ()
   }
 });
 
+test("a handler function is refused without its timeout", () => {
+  const stack = newStack();
+  const { functionName, functionArn } = newHandler(stack);
+  const handlers = [
+    { targetFunctionName: "handle" },
+    { targetFunctionName: functionName },
+    { handlerSetting: "lambda:handle" },
+    { handlerSetting: `lambda:${functionArn}` },
+  ];
+  for (const [index, handler] of handlers.entries()) {
+    const props = { ...files, streamName: "orders", ...handler };
+    assert.match(new Leasehold(stack, `Without${index}`, props).node.validate().join("\n"), /^Give targetTimeoutMs.*$/);
+    assert.deepEqual(new Leasehold(stack, `With${index}`, { ...props, targetTimeoutMs: "3000" }).node.validate(), []);
+  }
+});
+
 test("a function's latest version is accepted", () => {
   const stack = newStack();
   const handler = lambda.Function.fromFunctionName(stack, "Handler", "handle");
@@ -434,7 +450,7 @@ test("a function's latest version is accepted", () => {
 
   // A literal name is checked against the template's pattern at synthesis.
   const literal = newStack();
-  new Leasehold(literal, "Reader", { ...files, streamName: "orders", targetFunctionName: "handle:$LATEST" });
+  new Leasehold(literal, "Reader", { ...files, streamName: "orders", targetFunctionName: "handle:$LATEST", targetTimeoutMs: "3000" });
   assertParameters(literal, { TargetFunctionName: "handle:$LATEST" });
 });
 
@@ -515,7 +531,8 @@ test("the construct names each mistake with a source table once", () => {
     [{}, 1],
   ];
   for (const [props, count] of cases) {
-    const problems = new Leasehold(newStack(), "Reader", { ...files, targetFunctionName: "handle", ...props }).node.validate();
+    const handler = { targetFunctionName: "handle", targetTimeoutMs: "3000" };
+    const problems = new Leasehold(newStack(), "Reader", { ...files, ...handler, ...props }).node.validate();
     assert.equal(problems.length, count, problems.join("\n"));
   }
 });

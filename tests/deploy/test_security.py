@@ -69,7 +69,7 @@ class SharedResources(unittest.TestCase):
 
 class Handlers(unittest.TestCase):
     def test_an_own_handler_gets_no_handler_setting_and_may_invoke_nothing(self) -> None:
-        stack = Stack(HandlerSetting="own", TargetFunctionName="")
+        stack = Stack(HandlerSetting="own", TargetFunctionName="", TargetTimeoutMs=60000)
         self.assertEqual(Stack().environment.keys() - stack.environment.keys(), {"LEASEHOLD_HANDLER"})
         self.assertNotIn("lambda:InvokeFunction", dict(grants(stack.statements)))
 

@@ -29,7 +29,8 @@ class Parameters(unittest.TestCase):
 
     def test_the_defaults_are_those_of_the_function_but_for_the_relay_and_its_runs(self):
         different = {name for name, value in Stack().environment.items() if SETTINGS.get(name, value) != value}
-        self.assertEqual(different, {f"LEASEHOLD_{name}" for name in ("STREAMS", "TABLE", "HANDLER", "RELAY_MS", "MAX_RUNS")})
+        required = "STREAMS", "TABLE", "HANDLER", "TARGET_TIMEOUT_MS"
+        self.assertEqual(different, {f"LEASEHOLD_{name}" for name in (*required, "RELAY_MS", "MAX_RUNS")})
 
     def test_each_parameter_has_an_effect(self):
         advice = "ALL_CHANGED (first set) must have each parameter of template.yaml (second set): edit CHANGES in tests/deploy/stack.py"
@@ -119,6 +120,7 @@ class Rules(unittest.TestCase):
             {"SourceTable": "orders"},
             {"TargetFunctionName": ""},
             {"HandlerSetting": "count"},
+            {"TargetTimeoutMs": ""},
             {"TargetTimeoutMs": 1000, "HandlerSetting": "count", "TargetFunctionName": ""},
             {"MaximumRetryAttempts": 0},
             {"MaximumRecordAgeInSeconds": 60},

@@ -34,7 +34,7 @@ const { Leasehold } = require("leasehold-cdk");
 
 const synthesizer = new CliCredentialsStackSynthesizer({ fileAssetsBucketName: "assets" });
 const stack = new Stack(new App(), "Orders", { synthesizer, env: { account: "%s", region: "%s" } });
-new Leasehold(stack, "Reader", { streamName: "orders", targetFunctionName: "orders-handler" });
+new Leasehold(stack, "Reader", { streamName: "orders", targetFunctionName: "orders-handler", targetTimeoutMs: "30000" });
 """
 
 
@@ -200,6 +200,7 @@ class Bundle(unittest.TestCase):
         self.install(self.bundle / "deploy/terraform", TERRAFORM, "init", "-input=false")
         with self.account("terraform"):
             variables = "-var name=orders-reader -var stream_name=orders -var target_function_name=orders-handler"
+            variables += " -var target_timeout_ms=30000"
             self.paste(f"'{TERRAFORM}' -chdir=deploy/terraform apply -input=false -auto-approve {variables}")
             self.assert_the_schedule_delivers_records_once()
 

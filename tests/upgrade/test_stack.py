@@ -7,23 +7,40 @@ import yaml
 import release
 import runs
 from lifecycle import UNSCHEDULED, OnTheEmulator, replaced
-from stack import ALL_CHANGED, MODES, OF_A_TABLE, OTHER_CHANGES, PARAMETERS, TEMPLATE, Loader, Stack
+from stack import ALL_CHANGED, MODES, OF_A_TABLE, OTHER_CHANGES, PARAMETERS, TEMPLATE, Loader, Refused, Stack
 
 RELEASED = yaml.load(release.read("template.yaml"), Loader)
 
 
-def updated(stack):
+def released(**given):
+    """A stack of the last release, whose handler function needed no timeout."""
+    return Stack(template=RELEASED, **{"TargetTimeoutMs": ""} | given)
+
+
+def kept(stack):
     """A stack keeps its parameters' values. SAM drops those that the new template lacks."""
-    return Stack(stack.name, **{key: value for key, value in stack.parameters.items() if key in PARAMETERS})
+    return {key: value for key, value in stack.parameters.items() if key in PARAMETERS}
+
+
+def updated(stack):
+    """The stack after an update that follows the changelog's steps."""
+    parameters = kept(stack)
+    if parameters["TargetFunctionName"] and not parameters["TargetTimeoutMs"]:
+        parameters["TargetTimeoutMs"] = 30000
+    return Stack(stack.name, **parameters)
 
 
 class Templates(unittest.TestCase):
     def test_each_resource_keeps_its_logical_id(self):
         self.assertEqual(RELEASED["Resources"].keys() - TEMPLATE["Resources"].keys(), set())
 
+    def test_an_update_without_the_handlers_timeout_is_refused(self):
+        self.assertRaisesRegex(Refused, "Give TargetTimeoutMs", Stack, **kept(released()))
+        self.assertEqual(release.unexcused(["TargetTimeoutMs"]), [], release.ADVICE)
+
     def test_an_update_replaces_nothing_and_changes_no_setting(self):
         for given in {}, ALL_CHANGED | {"ExistingLeaseTable": ""}, OTHER_CHANGES, OF_A_TABLE, *MODES:
-            before = Stack(template=RELEASED, **{key: given[key] for key in given.keys() & RELEASED["Parameters"]})
+            before = released(**{key: given[key] for key in given.keys() & RELEASED["Parameters"]})
             after = updated(before)
             with self.subTest(given):
                 self.assertEqual(list(replaced(before, after)), [])
@@ -33,7 +50,7 @@ class Templates(unittest.TestCase):
 
 class Deployed(OnTheEmulator):
     def test_the_stack_keeps_its_resources_and_positions(self):
-        old = Stack(template=RELEASED, **UNSCHEDULED)
+        old = released(**UNSCHEDULED)
         self.assert_delivers(self.apply("create", old), runs.put_records(self.aws, "before"))
         before = self.physical_ids(old)
 

@@ -42,6 +42,9 @@ class State(OnMoto):
         self.assertIn(", 0 destroyed", self.tool("apply", "-auto-approve"))
 
     def update(self):
+        """Follows the changelog's step for a handler function."""
+        caller = self.folder / "main.tf"
+        caller.write_text(caller.read_text().replace("  start_at ", "  target_timeout_ms = 5000\n  start_at "))
         self.apply_module({path: path.read_text() for path in release.ROOT.glob("deploy/terraform/*.tf")})
 
     def test_the_defaults_keep_their_resources_and_positions(self):

@@ -22,7 +22,8 @@ $0.30. All of it is deleted at the end, after a failure and on Ctrl-C."""
 TIMEOUT, KILLED_AFTER = 60, 25
 # The timeout of scheduled runs. It is longer than RelayMs, as by default, and longer than `Cloud.invoke` waits.
 RELAY_TIMEOUT = 180
-TARGET_TIMEOUT = 20
+# It must be under half of the shortest run, which lasts 20 s.
+TARGET_TIMEOUT = 5
 
 # A window ends within one run, and is long enough for its state to be saved before that.
 WINDOW = 35
@@ -115,7 +116,7 @@ def create(cloud, name, binary):
     cloud.never_created.clear()  # SAM does not say how far it got.
     cloud.create_stack(name, name, template, {
         "StreamName": name, "TargetFunctionName": f"{name}-target", "AlarmTopicArn": topic, "LogLevel": "debug",
-        "ScheduleState": "DISABLED", "Timeout": str(TIMEOUT),
+        "ScheduleState": "DISABLED", "Timeout": str(TIMEOUT), "TargetTimeoutMs": str(TARGET_TIMEOUT * 1000),
         "OnFailure": sqs.get_queue_attributes(QueueUrl=queue, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"],
         "MaximumRetryAttempts": "3", "BisectBatchOnFunctionError": "true",
         "EnhancedFanOut": "true", "TransactionTables": f"{name}-totals", "TumblingWindowInSeconds": str(WINDOW),

@@ -15,6 +15,7 @@ def parent_template(url: str) -> dict[str, Any]:
         "StreamName": {"Ref": "Stream"},
         "StreamArn": {"Fn::GetAtt": ["Stream", "Arn"]},
         "TargetFunctionName": {"Fn::Join": [":", [{"Ref": "Stream"}, "live"]]},
+        "TargetTimeoutMs": "5000",
         "OnFailure": {"Fn::GetAtt": ["Queue", "Arn"]},
         "MaximumRetryAttempts": "3",
     }

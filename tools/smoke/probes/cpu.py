@@ -3,6 +3,7 @@
 from ..cloud import expect
 from ..scenario import Scenario
 from .common import probe
+from .long_calls import target_timeout
 
 MB_PER_VCPU = 1769
 SPIN_SECONDS = 5
@@ -10,7 +11,8 @@ SPIN_SECONDS = 5
 
 def cpu_quota(test: Scenario) -> str:
     """The target has the reader's architecture and memory."""
-    error, found = test.cloud.invoke(f"{test.name}-target", {"spin": SPIN_SECONDS})
+    with target_timeout(test):
+        error, found = test.cloud.invoke(f"{test.name}-target", {"spin": SPIN_SECONDS})
     expect(not error, f"the target failed: {found}")
     size = test.cloud.client("lambda").get_function_configuration(FunctionName=f"{test.name}-target")["MemorySize"]
     remark = (

@@ -8,6 +8,7 @@ from botocore.exceptions import ReadTimeoutError
 from ..cloud import Unexpected, error_code, expect
 from ..stack import TIMEOUT
 from .common import equal, probe
+from .long_calls import target_timeout
 
 
 @probe
@@ -44,7 +45,8 @@ def limit_errors(test):
     expected = {"reply": ["Function.ResponseSizeTooLarge"], "timeout": ["Sandbox.Timedout"],
                 "memory": ["Runtime.OutOfMemory", "Runtime.ExitError", "MemoryError"]}
     untyped = "Task timed out after", "Process exited before completing request", "Runtime exited"
-    found = {limit: test.cloud.invoke(f"{test.name}-target", {"exceed": limit}) for limit in expected}
+    with target_timeout(test):
+        found = {limit: test.cloud.invoke(f"{test.name}-target", {"exceed": limit}) for limit in expected}
     for limit, (failure, document) in found.items():
         expect(failure, f"exceeding the {limit} limit was no function error")
         kind, message = document.get("errorType"), document.get("errorMessage", "")
@@ -64,13 +66,14 @@ def request_size(test):
 def target_goes_on(test):
     hasty = test.cloud.session.client("lambda", endpoint_url=test.cloud.endpoint("lambda"),
                                       config=Config(read_timeout=2, retries={"total_max_attempts": 1}))
-    try:
-        hasty.invoke(FunctionName=f"{test.name}-target", Payload=json.dumps({"sleep": 5, "Records": []}))
-    except ReadTimeoutError:
-        test.cloud.patient = True  # The stand-in finishes the call too.
-        test.cloud.until("the abandoned call to end", lambda: any("slept" in line for line in test.log()), every=5)
-    else:
-        raise Unexpected("the call ended before it could be abandoned")
+    with target_timeout(test):
+        try:
+            hasty.invoke(FunctionName=f"{test.name}-target", Payload=json.dumps({"sleep": 5, "Records": []}))
+        except ReadTimeoutError:
+            test.cloud.patient = True  # The stand-in finishes the call too.
+            test.cloud.until("the abandoned call to end", lambda: any("slept" in line for line in test.log()), every=5)
+        else:
+            raise Unexpected("the call ended before it could be abandoned")
 
 
 @probe

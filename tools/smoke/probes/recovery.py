@@ -11,9 +11,9 @@ from collections.abc import Iterator
 
 from ..cloud import Unexpected, expect
 from ..scenario import Scenario
-from ..stack import TARGET_TIMEOUT, configure
 from .common import probe
 from .functions import tick_starts
+from .long_calls import LONG_TIMEOUT_SECONDS, target_timeout
 
 # A tick may be a minute late, and then wait a minute in Lambda's queue.
 LAST_TICK_SECONDS = 125
@@ -84,15 +84,6 @@ def record_of(test: Scenario, how: str) -> str:
     return "the dead-letter queue has no record of it"
 
 
-@contextlib.contextmanager
-def target_timeout(test: Scenario, seconds: int) -> Iterator[None]:
-    configure(test.cloud, f"{test.name}-target", Timeout=seconds)
-    try:
-        yield
-    finally:
-        configure(test.cloud, f"{test.name}-target", Timeout=TARGET_TIMEOUT)
-
-
 def crash_record(test: Scenario) -> str:
     delays: list[str] = []
     failures: list[str] = []
@@ -105,9 +96,10 @@ def crash_record(test: Scenario) -> str:
             failures.append(f"{how}: {error}, and {record_of(test, how)}")
 
     with only_recovery_runs(test):
-        crash("exit")
-        crash("timeout", TARGET_TIMEOUT)
-        crash("memory")
+        with target_timeout(test):
+            crash("exit")
+            crash("timeout", LONG_TIMEOUT_SECONDS)
+            crash("memory")
         with target_timeout(test, LATE_TIMEOUT_SECONDS):
             crash("late timeout", LATE_TIMEOUT_SECONDS)
 
