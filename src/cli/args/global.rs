@@ -27,7 +27,8 @@ pub(in crate::cli) struct GlobalArguments {
     /// Send all calls to this URL instead of AWS
     #[arg(long, global = true, value_name = "URL", value_parser = url)]
     pub(in crate::cli) endpoint_url: Option<String>,
-    /// Accept a risk of lost, doubled or reordered records; without this, a terminal is asked, and a script is refused
+    /// Go on without asking if records may be lost, doubled or reordered. Without a terminal, such a command otherwise
+    /// exits with 5
     #[arg(long, short, global = true, help_heading = None::<&str>)]
     pub(in crate::cli) yes: bool,
 }

@@ -157,13 +157,14 @@ async fn the_shell_decides_on_aggregates_if_the_function_does_not() {
 }
 
 #[tokio::test]
-async fn a_script_is_warned_that_the_function_will_miss_records() {
+async fn a_script_is_refused_the_functions_records() {
     let (mut laptop, _) = Laptop::with_records(&["a"]).await;
     deploy(&mut laptop, json!({})).await;
-    assert_has(
-        &laptop.start(TRIAL, "cat").ends(0).await[1],
-        "warning: reader will not get the records",
-    );
+    let [_, error] = laptop.start(TRIAL, "cat").ends(5).await;
+    assert_has(&error, "warning: reader will not get the records");
+    assert!(laptop.world.dynamo.rows(TABLE).await.is_empty());
+
+    assert_has(&laptop.start(&format!("{TRIAL} --yes"), "cat").ends(0).await[0], "sequenceNumber");
 }
 
 #[tokio::test]
@@ -187,13 +188,11 @@ async fn in_memory_after_the_program_is_refused_before_any_lease() {
         command.args(["--", "sh", "-c", "cat", "--in-memory"]);
         Running::start(command)
     };
-    for line in [TRIAL, &format!("{TRIAL} --namespace trial")] {
-        assert_last_line(&start(line).ends(2).await[1], "put it before --");
-    }
-    assert!(laptop.world.dynamo_proxy.counts().is_empty());
-
     assert_has(&start(&format!("{TRIAL} --in-memory")).ends(0).await[0], "sequenceNumber");
     assert!(laptop.world.dynamo_proxy.counts().is_empty());
+
+    assert_has(&start(TRIAL).ends(5).await[1], "--in-memory before --");
+    assert!(laptop.world.dynamo.rows(TABLE).await.is_empty());
     // Without a deployed function, the program may well have such an option.
     assert_has(&start(DRAIN).ends(0).await[0], "sequenceNumber");
 }
@@ -265,9 +264,10 @@ async fn another_namespace_names_the_tables_before_it_commits() {
     let (mut laptop, _) = Laptop::with_records(&["a"]).await;
     deploy(&mut laptop, json!({ "LEASEHOLD_TRANSACTION_TABLES": "balances,markers" })).await;
     let script = format!("echo called >&2; {}", replying(&[]));
-    let [_, error] = laptop.start(&format!("{TRIAL} --namespace trial"), &script).ends(0).await;
-    assert_has(
-        error.split_once("called").unwrap().0,
-        "warning: the program's writes are committed to balances, markers",
-    );
+    let line = format!("{TRIAL} --namespace trial");
+    let [_, error] = laptop.start(&line, &script).ends(5).await;
+    assert_has(&error, "warning: the program's writes are committed to balances, markers");
+    assert!(!error.contains("called"), "{error}");
+
+    assert_has(&laptop.start(&format!("{line} --yes"), &script).ends(0).await[1], "called");
 }

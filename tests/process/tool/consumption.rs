@@ -16,7 +16,7 @@ impl Tool {
     /// Reads the stream with a shell script as the handler, until the status `is_done`.
     async fn run_script(&self, script: &str, is_done: impl Fn(&Value) -> bool) {
         let tool = self.clone().with("LEASEHOLD_POLL_MS", 200).with(LONG_MARGIN.0, LONG_MARGIN.1);
-        let mut command = tool.command("run --start-at trim_horizon --");
+        let mut command = tool.command("run --yes --start-at trim_horizon --");
         command.args(["sh", "-c", script]).stderr(std::process::Stdio::null());
         let mut run = tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap();
         let has_ended = async || {

@@ -147,7 +147,7 @@ async fn skip_saves_every_change_that_the_filter_keeps() {
     let directory = tempfile::tempdir().unwrap();
     let saved = directory.path().join("skipped.jsonl").display().to_string();
     let tool = tool.clone().with("LEASEHOLD_FILTER", r#"{"eventName":["INSERT","MODIFY"]}"#);
-    tool.ok(&format!("skip {shard} --yes --output {saved}")).await;
+    tool.ok(&format!("skip {shard} --output {saved}")).await;
     let document: Value = serde_json::from_str(&std::fs::read_to_string(saved).unwrap()).unwrap();
     let event: Value = serde_json::from_str(document["payload"].as_str().unwrap()).unwrap();
     assert_eq!(event["Records"].as_array().unwrap().len(), 5);
@@ -301,7 +301,8 @@ async fn a_reset_moves_to_a_new_stream_only_after_the_old_one_is_read() {
         assert!(status.contains(part), "{status}");
     }
     assert!(!status.contains("INCOMPLETE"), "{status}");
-    let [plan, warning] = tool.run("reset --to trim_horizon --apply", 0).await;
+    let Typed { stdout: plan, screen: warning, .. } =
+        tool.agreeing("reset --to trim_horizon --apply", 0).await;
     assert!(
         plan.contains("SKIPS any changes between") && !plan.contains("skips nothing"),
         "{plan}"
@@ -334,7 +335,7 @@ async fn status_suggests_a_reset_with_the_typed_options() {
         let status = tool.ok(line).await;
         assert!(status.contains(&format!("`leasehold {reset}`")), "{status}");
     }
-    tool.ok(reset).await;
+    tool.agreeing(reset, 0).await;
     assert!(!tool.ok("--namespace blue status").await.contains("DISABLED"));
 }
 
@@ -367,7 +368,7 @@ async fn a_replaced_stream_is_told_by_its_arn_and_keeps_its_receipts() {
     }
 
     let tool = &tool.clone().with("LEASEHOLD_STREAMS", new.stream_arn());
-    tool.ok("reset --to trim_horizon --apply").await;
+    tool.ok("reset --to trim_horizon --apply --yes").await;
     assert_eq!(changed_items(tool).await.unwrap(), "b");
     let rows = world.dynamo.rows(TABLE).await;
     assert!(kept.iter().all(|key| rows.contains_key(*key)), "{:?}", rows.keys());
@@ -407,9 +408,7 @@ async fn a_blocking_change_is_inspected_skipped_and_redriven() {
         until("a blocked shard", is_blocked).await;
         assert!(tool.ok(&format!("inspect {shard}")).await.contains(r#""expired":true"#));
         assert!(
-            tool.ok(&format!("skip {shard} --yes --output {file}"))
-                .await
-                .contains("Skipped 2 records")
+            tool.ok(&format!("skip {shard} --output {file}")).await.contains("Skipped 2 records")
         );
         *is_fixed.lock().unwrap() = true;
         events.lock().unwrap().truncate(1);

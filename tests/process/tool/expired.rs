@@ -46,7 +46,8 @@ impl Stream {
 
     /// Whether a reset warns of expired records. That must be its last warning, and refuse nothing.
     async fn warns(&self, options: &str) -> bool {
-        let [plan, printed] = self.tool.run(&format!("reset {options} --apply --json"), 0).await;
+        let [plan, printed] =
+            self.tool.run(&format!("reset {options} --apply --yes --json"), 0).await;
         let plan: Value = serde_json::from_str(&plan).unwrap();
         assert_eq!(plan["applied"], true);
 
@@ -64,7 +65,7 @@ async fn restore_of_old_positions_warns_last_of_expired_records() {
     stream.tool = (stream.tool.with("LEASEHOLD_TRANSACTION_TABLES", "totals"))
         .with("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", 60);
     let all = put(&stream.world, 2).await;
-    let catch_up = format!("reset --shard 0 --after {} --apply", all[1]);
+    let catch_up = format!("reset --shard 0 --after {} --apply --yes", all[1]);
     let file = tempfile::NamedTempFile::new().unwrap();
     for (age, warns) in [(72, true), (20, false)] {
         stream.tool.ok(&catch_up).await;

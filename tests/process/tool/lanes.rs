@@ -77,7 +77,7 @@ impl Site {
     async fn skip_and_finish(&self) -> String {
         let folder = tempfile::tempdir().unwrap();
         let output = folder.path().join("skipped.jsonl");
-        Tool::of(&self.world).ok(&format!("skip 0 --yes --output {}", output.display())).await;
+        Tool::of(&self.world).ok(&format!("skip 0 --output {}", output.display())).await;
         self.function().await.invoke(Invocation::default().within(secs(900))).await.unwrap();
         self.handled()
     }

@@ -7,6 +7,7 @@ mod aggregates;
 mod backfill;
 mod blocked;
 mod causes;
+mod consent;
 mod consumption;
 mod denials;
 mod dynamodb;

@@ -110,8 +110,8 @@ async fn deleting_records_in_doubt_warns_and_asks() {
     let failed = Failed::skipped().await;
     let Failed { tool, .. } = &failed;
     tool.ok(&format!("positions --output {}", failed.file("saved"))).await;
-    tool.ok("reset --to trim_horizon --apply").await;
-    tool.ok(&format!("reset --restore {} --apply", failed.file("saved"))).await;
+    tool.ok("reset --to trim_horizon --apply --yes").await;
+    tool.ok(&format!("reset --restore {} --apply --yes", failed.file("saved"))).await;
     assert!(tool.ok(&failed.redrive("")).await.contains("in doubt: 10 records from "));
     let [_, error] = tool.run(&failed.redrive("--apply"), 5).await;
     assert!(error.contains("0 records applied, 10 in doubt"), "{error}");

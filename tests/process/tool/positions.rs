@@ -21,7 +21,7 @@ async fn function_starts_at_the_reset_position() {
     assert!(world.dynamo.rows(TABLE).await.is_empty());
 
     world.dynamo_proxy.rule(Rule::on("UpdateItem").once().drop_reply());
-    tool.ok("reset --to latest --apply").await;
+    tool.ok("reset --to latest --apply --yes").await;
     let stored = world.dynamo.row(TABLE, &format!("{STREAM}:{SHARD}")).await.unwrap();
     assert!(
         !stored.contains_key("checkpoint"),

@@ -61,14 +61,15 @@ async fn one_reset_recovers_a_recreated_stream_without_loss() {
 }
 
 #[tokio::test]
-async fn scripted_skip_warns_and_can_be_undone() {
+async fn confirmed_skip_warns_and_can_be_undone() {
     let (world, directory) = (world(1).await, tempfile::tempdir().unwrap());
     let (tool, all) = (Tool::of(&world), put(&world, 3).await);
     let saved = directory.path().join("saved.json");
     tool.ok(&format!("positions --output {}", saved.display())).await;
     assert!(tool.ok("reset --to latest --rewind-only --apply").await.contains("Nothing to rewind"));
 
-    let [out, warning] = tool.run(&format!("reset --shard 0 --after {} --apply", all[1]), 0).await;
+    let [out, warning] =
+        tool.run(&format!("reset --shard 0 --after {} --apply --yes", all[1]), 0).await;
     assert!(
         out.contains("Total: replays 0 shards, SKIPS 2 unhandled records in 1 shard."),
         "{out}"

@@ -62,9 +62,9 @@ async fn warnings_allow_for_results_that_are_deleted_already() {
     let [_, warnings] = tool.run("reset --to trim_horizon", 0).await;
     assert!(warnings.contains("unless you have deleted them during this pause"), "{warnings}");
 
-    tool.ok("reset --to latest --apply").await;
+    tool.ok("reset --to latest --apply --yes").await;
     tool.ok(&format!("positions --output {file}")).await;
-    tool.ok("reset --to trim_horizon --apply").await;
+    tool.ok("reset --to trim_horizon --apply --yes").await;
     let [_, warnings] = tool.run(&format!("reset --restore {file}"), 0).await;
     assert!(warnings.contains("has begun, or you have deleted results for it"), "{warnings}");
 }

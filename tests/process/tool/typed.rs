@@ -7,7 +7,7 @@ use super::*;
 use crate::processes::now_ms;
 
 /// Puts a record, and stores a row that says that the record blocks its shard.
-async fn block(world: &World, data: &[u8]) {
+pub(super) async fn block(world: &World, data: &[u8]) {
     let sequence = crate::processes::put(world, data).await;
     let blocked = [
         ("since", N(now_ms().to_string())),

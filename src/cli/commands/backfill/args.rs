@@ -30,7 +30,7 @@ pub(in crate::cli) struct BackfillArguments {
     /// Only print the plan, which is the default
     #[arg(long, conflicts_with = "apply")]
     dry_run: bool,
-    /// Accept transaction tables that have items, and an outbox that is emptied
+    /// Accept transaction tables that have items, which totals would count twice, and an outbox that is emptied
     #[arg(long)]
     pub(super) force: bool,
     #[command(flatten)]

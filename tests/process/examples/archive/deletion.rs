@@ -20,7 +20,7 @@ async fn deletion_warns_unless_the_bucket_is_versioned() {
     assert_eq!(keys.len(), 1);
 
     // The bucket keeps no versions yet.
-    let printed = site.delete_on_a_terminal(&start, "", 1).await;
+    let printed = site.delete_declining(&start, 5).await;
     assert!(printed.contains(WARNING) && printed.contains("Nothing was deleted"), "{printed}");
     assert_eq!(site.keys("data/").await, keys);
 
@@ -33,22 +33,25 @@ async fn deletion_warns_unless_the_bucket_is_versioned() {
         assert!(site.keys("data/").await.is_empty());
         site.s3.put_object().bucket(&site.bucket).key(&keys[0]).send().await.unwrap();
     };
-    site.delete_on_a_terminal(&start, "y", 0).await;
+    site.delete_from(&start, 0).await;
     write_again().await;
 
-    // A script is warned too, but not asked.
+    // A script cannot be asked.
     set_versioning("Suspended").await;
-    let printed = site.delete_from(&start, 0).await;
+    let printed = site.delete_in_a_script(&start, &[], 5).await;
+    assert!(printed.contains(WARNING) && printed.contains("needs --yes"), "{printed}");
+    assert_eq!(site.keys("data/").await, keys);
+    let printed = site.delete_in_a_script(&start, &["--yes"], 0).await;
     assert!(printed.contains(WARNING) && !printed.contains("[y/N]"), "{printed}");
     write_again().await;
 
     set_versioning("Enabled").await;
-    let printed = site.delete_on_a_terminal(&start, "", 0).await;
+    let printed = site.delete_in_a_script(&start, &[], 0).await;
     let [deleted, next_step] = Vec::from_iter(printed.lines())[..] else { panic!("{printed}") };
     assert_eq!(deleted, "Deleted 1 of the objects of orders.");
     let reset = format!("`reset --to {start} --rewind-only --apply`");
     assert!(next_step.contains(&reset) && next_step.contains("MISSING"), "{printed}");
 
-    let printed = site.delete_on_a_terminal(&start, "", 0).await;
+    let printed = site.delete_declining(&start, 0).await;
     assert_eq!(printed, "Deleted 0 of the objects of orders.\n");
 }

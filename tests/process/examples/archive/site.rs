@@ -8,7 +8,7 @@ use leasehold_testkit::moto::{ACCOUNT, Moto};
 use leasehold_testkit::proxy::FaultProxy;
 use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::wait::{until, within};
-use leasehold_testkit::{World, child, wait};
+use leasehold_testkit::{World, child, terminal, wait};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -41,14 +41,6 @@ import glob, json, zlib
 for path in glob.glob('data/*/*/*.json.gz'):
     for line in zlib.decompress(open(path, 'rb').read(), 31).splitlines():
         print(json.loads(line)['id'])
-";
-
-/// Runs a script with a terminal as its input, on which the first argument is typed.
-const ON_A_TERMINAL: &str = "
-import os, subprocess, sys
-keyboard, terminal = os.openpty()
-os.write(keyboard, (sys.argv[1] + os.linesep).encode())
-sys.exit(subprocess.call([sys.executable, *sys.argv[2:]], stdin=terminal))
 ";
 
 pub fn example(name: &str) -> String {
@@ -157,19 +149,22 @@ impl Site {
         Function::builder(program.as_ref()).envs(self.variables())
     }
 
-    /// Asserts that the command exits with `code`, and returns what it printed.
-    async fn expect(&self, mut command: Command, code: i32) -> String {
+    /// Types a command into a terminal, asserts that it exits with `code`, and returns what it printed.
+    async fn expect(&self, command: Command, agrees: fn(&str) -> bool, code: i32) -> String {
+        let typed = terminal::run(self.at_site(command), agrees).await;
+        assert_eq!(typed.code, Some(code), "{typed:#?}");
+        typed.stdout + &typed.screen
+    }
+
+    fn at_site(&self, mut command: Command) -> Command {
         command.envs(self.variables()).current_dir(&self.folder);
-        let output = wait::output(command).await;
-        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert_eq!(output.status.code(), Some(code), "{printed}");
-        printed
+        command
     }
 
     pub async fn tool(&self, arguments: &[&str]) -> String {
         let mut command = child::command(env!("CARGO_BIN_EXE_leasehold"));
         command.args(arguments).env("VISUAL", EDITOR);
-        self.expect(command, 0).await
+        self.expect(command, terminal::agree, 0).await
     }
 
     /// Corrects and redrives the records of an exported file.
@@ -179,16 +174,26 @@ impl Site {
     }
 
     pub async fn delete_from(&self, start: &str, code: i32) -> String {
-        self.expect(self.deletion(&[], start), code).await
+        self.expect(self.deletion(start), terminal::agree, code).await
     }
 
-    pub async fn delete_on_a_terminal(&self, start: &str, answer: &str, code: i32) -> String {
-        self.expect(self.deletion(&["-c", ON_A_TERMINAL, answer], start), code).await
+    /// Like [`Self::delete_from`], but any question gets no.
+    pub async fn delete_declining(&self, start: &str, code: i32) -> String {
+        self.expect(self.deletion(start), terminal::decline, code).await
     }
 
-    fn deletion(&self, python_options: &[&str], start: &str) -> Command {
+    /// Like [`Self::delete_from`], but without a terminal.
+    pub async fn delete_in_a_script(&self, start: &str, options: &[&str], code: i32) -> String {
+        let mut command = self.at_site(self.deletion(start));
+        command.args(options);
+        let output = wait::output(command).await;
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    fn deletion(&self, start: &str) -> Command {
         let mut command = child::command(format!("{ROOT}/.venv/bin/python"));
-        command.args(python_options).arg(format!("{ROOT}/examples/archive/delete_from.py"));
+        command.arg(format!("{ROOT}/examples/archive/delete_from.py"));
         command.args([start, "--bucket", &self.bucket, "--stream", STREAM]);
         command.args(["--window", &self.window.to_string()]);
         command

@@ -27,6 +27,10 @@ use crate::processes::{binary, millis, secs};
 
 const APPLY: &str = "backfill --apply --margin 1";
 
+/// A stream without old images spares a test the wait for its changes. A new backfill then asks, because sums cannot be
+/// exact.
+const APPLY_INEXACT: &str = "backfill --apply --margin 1 --yes";
+
 /// Adds the inserts to the count in the table `totals`, and subtracts the removals.
 fn count_items(event: &Value) -> Reply {
     let change = |record: &Value| match record["eventName"].as_str().unwrap() {
@@ -217,7 +221,7 @@ async fn other_commands_respect_an_interrupted_backfill() {
     let orders = Orders::start(StreamViewType::NewImage, handler).await;
     let tool = &orders.tool;
     orders.fill([AttributeValue::S("poison".into())]).await;
-    let mut command = tokio::process::Command::from(tool.command(APPLY));
+    let mut command = tokio::process::Command::from(tool.command(APPLY_INEXACT));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.kill_on_drop(true).spawn().unwrap();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
@@ -250,10 +254,10 @@ async fn other_commands_respect_an_interrupted_backfill() {
     assert!(orders.status().await["incomplete_since"].is_u64());
 
     orders.put(0, AttributeValue::S("cured".into())).await;
-    tool.ok(APPLY).await;
+    tool.ok(APPLY_INEXACT).await;
     assert!(orders.status().await["incomplete_since"].is_null());
-    let [_, notes] = tool.run(&format!("{APPLY} --restart --yes"), 5).await;
-    assert!(notes.contains("totals has items") && !notes.contains("add --yes"), "{notes}");
+    let [_, notes] = tool.run(&format!("{APPLY} --restart --force --yes"), 5).await;
+    assert!(notes.contains("totals has items") && !notes.contains("add --force"), "{notes}");
     assert!(!tool.run("resume --force", 0).await[1].contains("INCOMPLETE"));
     assert!(orders.status().await["incomplete_since"].is_null());
 }
@@ -267,10 +271,11 @@ async fn a_failed_scan_continues_after_its_last_key() {
     }
     let second_page = pages().containing("ExclusiveStartKey");
     world.dynamo_proxy.rule(second_page.once().answer(Error::denied_dynamo("Scan")));
-    let [_, notes] = tool.run(&format!("{APPLY} --read-units 25"), 4).await;
+    let [_, notes] = tool.run(&format!("{APPLY_INEXACT} --read-units 25"), 4).await;
     assert_has(&notes, ["the same command continues the scan"]);
 
     let pages = world.dynamo_proxy.rule(pages().delay_reply(millis(1)));
+    // A script may continue without another answer.
     assert_has(&tool.ok(APPLY).await, ["the scan has 10 items", "Delivered 25 items"]);
     assert!(pages.hits() <= 3, "{} pages", pages.hits());
     assert_eq!(orders.counted().await, "25");
@@ -285,7 +290,7 @@ async fn advice_to_start_over_keeps_the_typed_options() {
     }
     let second_page = pages().containing("ExclusiveStartKey");
     orders.world.dynamo_proxy.rule(second_page.once().answer(Error::denied_dynamo("Scan")));
-    let typed = format!("{APPLY} --read-units 25");
+    let typed = format!("{APPLY_INEXACT} --read-units 25");
     orders.tool.run(&typed, 4).await;
 
     let tool = orders.tool.clone().with("LEASEHOLD_FILTER", r#"{"eventName":["INSERT"]}"#);
@@ -313,14 +318,14 @@ async fn a_killed_backfill_warns_of_a_view_in_the_source_table() {
     for id in 0..2 {
         orders.put(id, AttributeValue::Null(true)).await;
     }
-    assert_has(&tool.run(APPLY, 1).await[1], ["continues after 1 of 2"]);
+    assert_has(&tool.run(APPLY_INEXACT, 1).await[1], ["continues after 1 of 2"]);
 
     let dynamo = &orders.world.dynamo;
     let mut killed = dynamo.row(TABLE, "orders@dynamodb:backfill").await.unwrap();
     killed.insert("heartbeat".to_owned(), AttributeValue::N("1".into()));
     dynamo.put_row(TABLE, "orders@dynamodb:backfill", killed).await;
     let [_, notes] = tool.run("backfill", 0).await;
-    assert_has(&notes, ["warning: if a view in the source table was emptied"]);
+    assert_has(&notes, ["note: if a view in the source table was emptied"]);
 }
 
 #[tokio::test]
@@ -332,8 +337,11 @@ async fn a_repeat_warns_if_it_cannot_see_whether_the_view_was_emptied() {
         orders.put(id, AttributeValue::Null(true)).await;
     }
     let Orders { world, tool, .. } = &orders;
-    assert_has(&tool.run(APPLY, 1).await[1], ["fails on the item", "continues after 1 of 2"]);
-    assert_has(&tool.run("backfill", 0).await[1], ["warning: if the handler's target was emptied"]);
+    assert_has(
+        &tool.run(APPLY_INEXACT, 1).await[1],
+        ["fails on the item", "continues after 1 of 2"],
+    );
+    assert_has(&tool.run("backfill", 0).await[1], ["note: if the handler's target was emptied"]);
 
     let malformed = [("phase".to_owned(), AttributeValue::S("unheard of".into()))];
     world.dynamo.put_row(TABLE, "orders@dynamodb:backfill", malformed.into()).await;
@@ -370,7 +378,7 @@ async fn closing_the_terminal_stops_a_backfill_after_its_batch() {
     let tool = orders.tool.clone().with("LEASEHOLD_BATCH_SIZE", 1).with("TERM", "xterm");
     let mut command = child::command(concat!(env!("CARGO_MANIFEST_DIR"), "/.venv/bin/python"));
     command.envs(tool.0).args(["-c", CLOSING_TERMINAL, env!("CARGO_BIN_EXE_leasehold")]);
-    command.args(APPLY.split(' ')).arg("--yes").current_dir(&directory);
+    command.args(APPLY_INEXACT.split(' ')).current_dir(&directory);
     let output = wait::output(command).await;
     let backfill = orders.status().await["backfill"].take();
     assert_eq!(output.status.code(), Some(1), "{output:?}");

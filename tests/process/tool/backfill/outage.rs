@@ -17,7 +17,7 @@ async fn a_backfill_repeats_the_whole_batch_after_an_outage() {
     let orders = Orders::start(StreamViewType::NewImage, handler).await;
     orders.fill(vec![AttributeValue::Bool(true); 4]).await;
     orders.target.keep(true);
-    assert_has(&orders.tool.ok(APPLY).await, ["Delivered 4 items."]);
+    assert_has(&orders.tool.ok(APPLY_INEXACT).await, ["Delivered 4 items."]);
 
     let events = orders.target.payloads();
     assert_eq!(events[0].1["Records"].as_array().unwrap().len(), 4);
@@ -33,7 +33,7 @@ async fn throttled_backfill_continues_with_the_advised_batch_size() {
     };
     let orders = Orders::start(StreamViewType::NewImage, handler).await;
     orders.fill(vec![AttributeValue::Bool(true); 20]).await;
-    let printed = orders.tool.interrupt_after(APPLY, "429").await.join("\n");
+    let printed = orders.tool.interrupt_after(APPLY_INEXACT, "429").await.join("\n");
     println!("{printed}");
     assert_has(&printed, ["press Ctrl-C", "a retry repeats the whole batch"]);
 
@@ -53,7 +53,7 @@ async fn a_backfill_retries_an_item_that_is_declared_invalid() {
     };
     let orders = Orders::start(StreamViewType::NewImage, handler).await;
     orders.fill(vec![AttributeValue::Bool(true)]).await;
-    orders.tool.ok(APPLY).await;
+    orders.tool.ok(APPLY_INEXACT).await;
     assert_eq!(orders.counted().await, "1");
 }
 
@@ -64,7 +64,7 @@ async fn a_backfill_survives_a_lost_reply() {
     let never = Gate::new();
     let new_phase = Rule::on("UpdateItem").containing("delivering").once();
     let lost = orders.world.dynamo_proxy.rule(new_phase.hold_reply(&never));
-    orders.tool.ok(APPLY).await;
+    orders.tool.ok(APPLY_INEXACT).await;
     assert_eq!(lost.hits(), 1);
     assert_eq!(orders.counted().await, "1");
 }

@@ -142,7 +142,10 @@ async fn dry_run_with_a_doubtful_filter_does_not_advise_apply() {
     assert!(!dry_run.contains("add --apply"), "{dry_run}");
 
     let of_others = filtering(r#"{"dynamodb":{"Keys":{"id":{"N":["7"]}}}}"#);
-    assert_has(&of_others.ok(APPLY).await, ["the filter excluded 1. The next run delivers"]);
+    assert_has(
+        &of_others.ok(APPLY_INEXACT).await,
+        ["the filter excluded 1. The next run delivers"],
+    );
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ async fn interrupted(options: &str) -> Orders {
     };
     let orders = Orders::start(StreamViewType::NewImage, handler).await;
     orders.fill([AttributeValue::Bool(true)]).await;
-    orders.tool.interrupt_after(&format!("{APPLY} {options}"), "no database").await;
+    orders.tool.interrupt_after(&format!("{APPLY_INEXACT} {options}"), "no database").await;
     is_up.store(true, Ordering::SeqCst);
     orders
 }
@@ -38,7 +38,7 @@ async fn discarded_spool_is_deleted_or_named() {
         let [_, notes] = orders.tool.run(discard, 0).await;
         assert!(files_in(&orders.spools).is_empty() && !notes.contains("a plain copy"), "{notes}");
     };
-    let restart = format!("{APPLY} --restart");
+    let restart = format!("{APPLY_INEXACT} --restart");
     tokio::join!(
         Box::pin(elsewhere("resume --force")),
         Box::pin(elsewhere(&restart)),

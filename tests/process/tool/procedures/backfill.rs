@@ -7,6 +7,7 @@ use aws_sdk_dynamodb::types::AttributeValue;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::terminal::Typed;
 use serde_json::{Value, json};
 
 use super::page::Section;
@@ -74,7 +75,8 @@ async fn guard_drops_a_backfill_until_its_numbers_are_deleted() {
     view.lock().unwrap().remove("emptied").unwrap();
     // The changes must be older than the backfill's position.
     tokio::time::sleep(secs(3)).await;
-    let [report, notices] = tool.run("backfill --apply --margin 1", 0).await;
+    let Typed { stdout: report, screen: notices, .. } =
+        tool.agreeing("backfill --apply --margin 1", 0).await;
 
     assert!(report.contains("Delivered 2 items."), "{report}");
     assert!(notices.contains("stored SequenceNumbers"), "{notices}");

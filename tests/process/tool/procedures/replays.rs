@@ -43,6 +43,11 @@ async fn undo_of_a_begun_replay_warns_of_old_values() {
     assert!(warning.contains("windows are NOT stored again"), "{warning}");
     site.set("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", 0);
 
+    // A pause does not make this undo harmless any more.
+    site.notices("pause --wait").await;
+    site.scripted("reset --restore before.json --apply", 5).await;
+    site.notices("resume").await;
+
     let warning = site.notices("reset --restore before.json --apply").await;
     assert!(warning.contains(OLD_VALUES) && warning.contains("let it finish"), "{warning}");
     site.tick().await;

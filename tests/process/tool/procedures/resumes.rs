@@ -75,7 +75,7 @@ async fn resume_lets_runs_finish_a_replaced_stream() {
 async fn backfill_that_has_not_begun_its_move_can_be_abandoned() {
     let shop = shop_with_handled_orders().await;
     replace_with_an_unread_order(&shop).await;
-    shop.site.interrupt_after(&format!("{BACKFILL} --yes"), "Pausing").await;
+    shop.site.interrupt_after(&format!("{BACKFILL} --force --yes"), "Pausing").await;
 
     shop.site.run("resume", 5).await;
     assert_has(&shop.site.notices("resume --force").await, &["had changed nothing"]);
@@ -87,7 +87,7 @@ async fn abandoned_backfill_leaves_a_drained_stream_to_the_reset() {
     let shop = shop_with_handled_orders().await;
     replace_with_an_unread_order(&shop).await;
     shop.site.failing_tick().await;
-    shop.site.interrupt_after(&format!("{BACKFILL} --yes"), "Pausing").await;
+    shop.site.interrupt_after(&format!("{BACKFILL} --force --yes"), "Pausing").await;
 
     assert_has(&shop.site.notices("resume --force").await, &["had changed nothing"]);
     drain_and_move(&shop).await;
@@ -172,7 +172,7 @@ async fn half_finished_reset_without_its_id_is_not_repeated_as_a_replay() {
     replace_with_an_unread_order(&shop).await;
     shop.site.failing_tick().await;
     stop_at(&shop, RESET, last_write()).await;
-    shop.site.interrupt_after(&format!("{BACKFILL} --yes"), "Pausing").await;
+    shop.site.interrupt_after(&format!("{BACKFILL} --force --yes"), "Pausing").await;
 
     refuse_until_a_backfill(&shop).await;
 }

@@ -76,7 +76,7 @@ fn with_outbox() -> Orders {
 async fn an_emptied_outbox_is_refused_until_it_is_accepted() {
     let mut orders = with_outbox();
     for _ in 0..2 {
-        assert_fails(orders.backfill().await, Exit::Refused, "this command with --yes;");
+        assert_fails(orders.backfill().await, Exit::Refused, "this command with --force;");
     }
     assert!(!orders.has_noted("is empty"));
     orders.settings.accepts_emptied_tables = true;
@@ -88,7 +88,7 @@ async fn an_emptied_outbox_is_refused_until_it_is_accepted() {
 async fn an_emptied_outbox_does_not_lead_to_a_second_restart() {
     let mut orders = with_outbox();
     orders.settings.restarts = true;
-    assert_fails(orders.backfill().await, Exit::Refused, "with --yes in place of --restart");
+    assert_fails(orders.backfill().await, Exit::Refused, "with --force in place of --restart");
     orders.settings.restarts = false;
     orders.settings.accepts_emptied_tables = true;
     assert_eq!(orders.backfill().await.unwrap().items, 20);
@@ -103,7 +103,7 @@ async fn an_emptied_outbox_is_not_accepted_once_the_view_is_empty_too() {
     orders.empty_view();
     let error = orders.backfill().await.unwrap_err();
     assert!(
-        error.to_string().contains("counts is empty") && !error.to_string().contains("--yes"),
+        error.to_string().contains("counts is empty") && !error.to_string().contains("--force"),
         "{error}"
     );
 }

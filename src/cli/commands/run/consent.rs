@@ -1,0 +1,125 @@
+//! Asks before a run takes the records of a deployed reader, or commits their writes a second time.
+
+use std::collections::HashMap;
+
+use super::settings::Settings;
+use crate::cli::args::global::GlobalArguments;
+use crate::cli::operator::ToolError;
+use crate::cli::operator::retry::retry;
+use crate::cli::output::text::{confirm, note, warn};
+use crate::environment::Environment;
+use crate::lease::consumption::Consumption;
+use crate::lease::{LeaseKey, rows};
+
+/// What a stream's row says about the reader that has used it.
+pub(super) enum Reader {
+    /// No run has held a lease yet.
+    None,
+    Known(Consumption),
+    /// The entry is malformed, or from a later release.
+    Unknown,
+}
+
+impl Reader {
+    async fn of(environment: &Environment, key: &LeaseKey) -> Result<Self, ToolError> {
+        let store = environment.store();
+        let row = retry(|| rows::read_one(&*store, key)).await?;
+        Ok(match Consumption::read(&row.unwrap_or_default()) {
+            Ok(Some(entry)) => Self::Known(entry),
+            Ok(None) => Self::None,
+            Err(_) => Self::Unknown,
+        })
+    }
+
+    fn may_be_deployed(&self) -> bool {
+        match self {
+            Self::None => false,
+            Self::Known(entry) => !entry.is_local,
+            Self::Unknown => true,
+        }
+    }
+
+    pub(super) fn deaggregates(&self) -> bool {
+        matches!(self, Self::Known(entry) if entry.deaggregates)
+    }
+}
+
+/// The reader of each subscription's rows. There is none without a lease table.
+///
+/// # Errors
+/// If a row cannot be read. The run must not start then, because a deployed reader may use it.
+pub(super) async fn readers(environment: &Environment) -> Result<Vec<Reader>, ToolError> {
+    let config = environment.config();
+    let mut readers = Vec::new();
+    if config.table.is_some() {
+        for subscription in &config.subscriptions {
+            let namespace = subscription.read.namespace.as_deref();
+            let key = LeaseKey::stream(namespace, subscription.stream().name());
+            readers.push(Reader::of(environment, &key).await?);
+        }
+    }
+    Ok(readers)
+}
+
+/// Warns of what the run would do to a deployed reader, and fails unless the operator accepts that. `variables` are those
+/// of `--function`, or else of this process.
+pub(super) async fn confirm_risks(
+    global: &GlobalArguments,
+    variables: &HashMap<String, String>,
+    settings: &Settings,
+    environment: &Environment,
+    readers: &[Reader],
+) -> Result<(), ToolError> {
+    let config = environment.config();
+    if config.table.is_none() {
+        return Ok(());
+    }
+
+    let takes_records = settings.shares_rows || readers.iter().any(Reader::may_be_deployed);
+    if takes_records {
+        let reader = match &global.function {
+            Some(function) if settings.shares_rows => function,
+            _ => "the deployed reader of these rows",
+        };
+        warn(format!(
+            "{reader} will not get the records that this program handles, and this run may take all of its shards; \
+             --in-memory before -- leaves them alone"
+        ));
+    }
+
+    let mut commits_to_production = false;
+    let tables = config.subscriptions.first().and_then(|it| it.read.transactions.tables.as_ref());
+    if let Some(tables) = tables.map(|tables| tables.join(", ")) {
+        commits_to_production = takes_records
+            || global.function.is_some()
+            || (global.namespace.is_some() && has_deployed_reader(variables, environment).await);
+        if commits_to_production {
+            warn(format!(
+                "the program's writes are committed to {tables}, even for records that another namespace has applied; \
+                 --in-memory before -- only prints them"
+            ));
+        } else {
+            note(format!("the program's writes are committed to {tables}"));
+        }
+    }
+
+    if takes_records || commits_to_production { confirm("Continue?") } else { Ok(()) }
+}
+
+/// Whether a deployed reader may use the namespace that `--namespace` has replaced.
+async fn has_deployed_reader(
+    variables: &HashMap<String, String>,
+    environment: &Environment,
+) -> bool {
+    let namespace = variables.get("LEASEHOLD_NAMESPACE").map(|name| name.trim());
+    let namespace = namespace.filter(|name| !name.is_empty());
+    for subscription in &environment.config().subscriptions {
+        let key = LeaseKey::stream(namespace, subscription.stream().name());
+        // The run does not need this row, and its role may be limited to its own namespace.
+        let reader = Reader::of(environment, &key).await.unwrap_or(Reader::Unknown);
+        if reader.may_be_deployed() {
+            return true;
+        }
+    }
+    false
+}
