@@ -7,6 +7,7 @@ import re
 import shlex
 import signal
 import subprocess
+import termios
 import time
 
 from emulator import EmulatorError
@@ -20,6 +21,8 @@ NUMBERS = itertools.count(1)
 # Only our own programs get a keyboard. Another might wait for an answer that no page gives.
 ASKS = re.compile(r"\bleasehold |delete_from\.py")
 PROMPT = " [y/N] "
+# An index into the result of `tcgetattr`.
+LOCAL_MODES = 3
 
 
 class Terminal:
@@ -103,6 +106,11 @@ class Terminal:
 def pseudo_terminal():
     keyboard, terminal = os.openpty()
     try:
+        os.set_blocking(keyboard, False)
+        # `answer` writes the echo itself, so that it comes before the command's next line.
+        modes = termios.tcgetattr(terminal)
+        modes[LOCAL_MODES] &= ~termios.ECHO
+        termios.tcsetattr(terminal, termios.TCSANOW, modes)
         yield keyboard, terminal
     finally:
         os.close(keyboard)
@@ -111,14 +119,15 @@ def pseudo_terminal():
 
 def answer(log, keyboard):
     """If the output ends with a question, types yes. A test's editor would repeat its mistake, so it gets no."""
-    printed = read(log)
-    if not printed.endswith(PROMPT):
-        return
-    keys = b"n\n" if printed.endswith(f"Edit again?{PROMPT}") else b"y\n"
-    # The echo comes first, so that the command's next line follows it.
-    with log.open("ab") as screen:
-        screen.write(keys)
-    os.write(keyboard, keys)
+    with log.open("ab", buffering=0) as screen:
+        # bash may make this its controlling terminal, and the tool then prints its question there.
+        with contextlib.suppress(BlockingIOError):
+            screen.write(os.read(keyboard, 4096))
+        printed = read(log)
+        if printed.endswith(PROMPT):
+            keys = b"n\n" if printed.endswith(f"Edit again?{PROMPT}") else b"y\n"
+            screen.write(keys)
+            os.write(keyboard, keys)
 
 
 def read(log):

@@ -20,6 +20,7 @@ from emulator.__main__ import run_together
 from emulator.instance import WAIT_SECONDS, Emulator
 from emulator.processes import ENDING_SIGNALS, process_group
 from emulator.server.patching import Patch, digest_of
+from terminal import Terminal
 
 PATIENCE = WAIT_SECONDS
 PYTHON_ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT / "tools")}
@@ -279,3 +280,17 @@ class Failures(WithFolder):
         orders.create_target(emulator, "empty", handler)
         reply = emulator.client("lambda").invoke(FunctionName="empty")
         self.assertIn("AccessDenied", reply["Payload"].read().decode())
+
+
+class Questions(WithFolder):
+    def test_a_typed_command_gets_an_answer_to_each_question(self):
+        # Like the tool, it prefers the terminal to its standard error.
+        self.script(
+            "leasehold",
+            """
+            ask() { { printf '%s [y/N] ' "$1" >/dev/tty; } 2>/dev/null || printf '%s [y/N] ' "$1" >&2; read -r keys; }
+            test -t 0 && ask 'Skip?' && echo "got $keys" && ask 'Edit again?' && echo "got $keys"
+            """,
+        )
+        printed = Terminal(self.folder, os.environ, self.folder).run("./leasehold skip 0")
+        self.assertEqual(printed, "Skip? [y/N] y\ngot y\nEdit again? [y/N] n\ngot n\n")
