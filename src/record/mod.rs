@@ -5,6 +5,7 @@
 
 #[cfg(feature = "dynamodb-streams")]
 pub(crate) mod change;
+pub(crate) mod compression;
 mod hash;
 pub(crate) mod kpl;
 pub(crate) mod position;

@@ -1,6 +1,5 @@
 //! Unpacks KPL aggregates and compressed payloads, for every command that shows records.
 
-use std::fmt;
 use std::io::Read;
 
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
@@ -8,38 +7,11 @@ use serde::Serialize;
 
 use crate::esm::Base64;
 use crate::record::Record;
+use crate::record::compression::Compression;
 use crate::record::kpl::{self, Unpacked, Users};
 
 /// The most that one [`Decompressor`] produces.
 const LIMIT_MIB: u64 = 16;
-
-/// The magic number of gzip, and its only compression method.
-const GZIP: [u8; 3] = [0x1f, 0x8b, 8];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(in crate::cli) enum Compression {
-    Gzip,
-    Zlib,
-}
-
-impl Compression {
-    /// The format that the first bytes suggest. A zlib header (RFC 1950) has only two, so other data can match it.
-    fn detect(data: &[u8]) -> Option<Self> {
-        let &[method, flags, ..] = data else { return None };
-        let is_zlib = method & 0x8f == 8 && u16::from_be_bytes([method, flags]).is_multiple_of(31);
-        if data.starts_with(&GZIP) { Some(Self::Gzip) } else { is_zlib.then_some(Self::Zlib) }
-    }
-}
-
-impl fmt::Display for Compression {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Gzip => "gzip",
-            Self::Zlib => "zlib",
-        })
-    }
-}
 
 /// The user records of an aggregate, or `None` for any other record. The error describes a malformed aggregate.
 pub(in crate::cli) fn user_records(record: &Record) -> Result<Option<Users>, String> {

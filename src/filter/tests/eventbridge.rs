@@ -144,12 +144,14 @@ fn a_payload_that_is_not_one_json_value_is_unreadable() {
         b"{'n': 1}",
         b"\xef\xbb\xbf{\"n\": NaN}",
     ];
-    let dropped: [&[u8]; 7] = [
+    let dropped: [&[u8]; 9] = [
         b"text",
         b"",
         b"[INFO] {\"n\": 1}",
         b"{user} left",
         b"x^2",
+        b"x \xe9gale 2",
+        b"HK caf\xe9",
         b"\x08\x1d\x12\x01\xff",
         b"\x0a\x02ab",
     ];

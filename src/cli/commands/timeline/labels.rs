@@ -3,6 +3,7 @@
 use super::event::{BlockedInterval, HoldingEnd};
 use super::model::{Holding, LoggedRun, Period, RunEnd, Timeline, hand_overs, unread};
 use crate::cli::output::text::{count, short_shard};
+use crate::filter::is_undecided_error;
 use crate::time::Timestamp;
 
 const DAY: i64 = 86_400;
@@ -105,6 +106,9 @@ pub(super) fn blocked_name(blockage: &BlockedInterval) -> String {
 /// Lines that describe a blockage: its cause and start, its error, and its records.
 pub(super) fn blockage(blockage: &BlockedInterval) -> Vec<String> {
     let cause = match blockage.cause.as_str() {
+        "records" if blockage.root_error.as_deref().is_some_and(is_undecided_error) => {
+            "the filter cannot read a record"
+        }
         "records" => "the handler fails on these records",
         "throttled" => "the handler is throttled",
         "unreachable" => "the handler is unreachable",
