@@ -27,7 +27,6 @@ ROUTINE = (
     "alarms#errorsalarm",
     "alarms#nosuccessfulrunalarm",
     "alarms#unreadshardsalarm",
-    "alarms#everythingfilteredalarm",
     "alarms#gapsalarm",
     "alarms#functionthrottlesalarm",
     "tool#which-stream-which-table",
@@ -65,6 +64,7 @@ class Runbook:
             self.restore_the_lease_table,
             self.rebuild_the_lease_table,
             self.save_the_records_of_wrong_totals,
+            self.rewind_after_a_wrong_filter,
             self.replay_and_undo,
             self.clear_many_invalid_records,
             self.recreate_the_stream,
@@ -211,6 +211,17 @@ class Runbook:
 
         first = json.loads(self.stack.shell.run("head -n 1 affected-0.jsonl"))
         self.test.assertGreater(int(first["sequence"]), int(logged[0]))
+        self.stack.tick()
+        self.stack.assert_exact_totals()
+
+    def rewind_after_a_wrong_filter(self):
+        """The stack has no filter, so the shard keeps its checkpoint. tests/process/tool/procedures drops records."""
+        section = "alarms#everythingfilteredalarm"
+        self.follow(section, through="--since trim_horizon")
+        shown, _logged = self.search_for_checkpoints(section)
+        positions = json.loads(self.stack.shell.run(f"leasehold --function {self.stack.stack} positions 2>/dev/null"))
+        [position] = positions["shards"].values()
+        self.follow(section, replacements={shown: position["checkpoint"]})
         self.stack.tick()
         self.stack.assert_exact_totals()
 

@@ -1,17 +1,22 @@
-//! The guide's filters on a table's changes, while items are updated and deleted.
+//! The guide's filters on a table's changes, while items are updated and deleted, and the repair after a wrong filter.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use aws_sdk_dynamodb::Client;
 use aws_sdk_dynamodb::types::AttributeValue::{N, S};
+use leasehold::SequenceNumber;
 use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::wait::until;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
-use tokio::task::block_in_place;
+use tokio::task::{JoinHandle, block_in_place};
 
 use super::page::Section;
 use super::python::{Python, example};
 use super::site::Site;
+use crate::processes::{STREAM, lost_leases};
+use crate::tool::SHARD;
 
 const GUIDE: &str = "guides/dynamodb-streams";
 
@@ -136,4 +141,218 @@ async fn writes_to_the_source_table_leave_deleted_items_deleted() {
     assert_eq!(kept["summary"], S("text".into()));
     section.assert_says("leave the write out if the item is gone");
     section.assert_says("the condition `attribute_exists(id)`");
+}
+
+const FILTER: &str = "LEASEHOLD_FILTER";
+const RIGHT: &str = r#"{"data":{"type":["sale"]}}"#;
+const MISTYPED: &str = r#"{"data":{"typ":["sale"]}}"#;
+
+/// These partition keys belong to different halves of the hash range.
+const KEYS: [&str; 2] = ["a", "b"];
+
+/// What the live producer has written, and how it goes on.
+#[derive(Default)]
+struct Sales {
+    /// A name for each record, such as `a-7`.
+    written: Vec<String>,
+    /// The partition keys whose records no longer have the field `old`.
+    renamed: Vec<&'static str>,
+    is_stopped: bool,
+}
+
+/// A stream with two open shards, which get records throughout.
+struct Incident {
+    site: Site,
+    sales: Arc<Mutex<Sales>>,
+    producer: JoinHandle<()>,
+    /// The log of all runs so far.
+    log: String,
+}
+
+impl Incident {
+    async fn start() -> Self {
+        let site = Site::start().await;
+        site.world.kinesis.split(STREAM, SHARD).await;
+        let sales = Arc::default();
+        let producer = tokio::spawn(produce(site.world.kinesis.client(), Arc::clone(&sales)));
+        Self { site, sales, producer, log: String::new() }
+    }
+
+    /// Waits until both shards have a record that was begun after this call.
+    async fn more_records(&self) {
+        let written = || self.sales.lock().unwrap().written.len();
+        let before = written();
+        until("more records", async || written() > before + KEYS.len()).await;
+    }
+
+    async fn run_with(&mut self, filter: &str) {
+        self.site.set(FILTER, filter);
+        self.more_records().await;
+        self.log += &self.site.tick().await;
+    }
+
+    /// Runs the right filter, until the second shard is some seconds behind the first.
+    async fn run_until_one_shard_lags(&mut self) {
+        self.run_with(RIGHT).await;
+        self.site.reject(|change| change["key"].as_str().unwrap().starts_with('b'));
+        self.more_records().await;
+        self.log += &self.site.tick_until_status_says("BLOCKED").await;
+        self.site.reject(|_| false);
+    }
+
+    /// Follows the page. `earlier_log` is that of the runs before the `wrong` filter. A run starts after each step.
+    async fn repair(&mut self, wrong: &str, earlier_log: &str) {
+        let section = Section::of("alarms", "EverythingFilteredAlarm");
+        let section = section.replace(&format!("'{MISTYPED}'"), wrong);
+        let [_look, pause, positions, tail, reset, resume] = &section.commands()[..] else {
+            panic!("{:?}", section.commands())
+        };
+
+        self.site.notices(pause).await;
+        let [positions, _] = self.site.run(positions, 0).await;
+        let positions: Value = serde_json::from_str(&positions).unwrap();
+        self.run_with(RIGHT).await;
+
+        let (code, [matches, error]) = self.site.attempt(tail).await;
+        if code != Some(0) {
+            assert!(error.contains("can never match"), "{error}");
+            section.assert_says("If that empties a list, its pattern matched nothing.");
+        }
+
+        section.assert_says("Ignore records after the shard's checkpoint from step 1.");
+        section.assert_says("the **later** of its positions from steps 3 and 4");
+        section.assert_says("Begin with the newest shard");
+        for (shard, position) in positions["shards"].as_object().unwrap().iter().rev() {
+            let Some(target) = target(shard, position, &matches, earlier_log) else { continue };
+            let example = "--shard 0 --after 17985348509220000000007";
+            assert!(reset.contains(example), "{reset}");
+            let line = reset.replace(example, &format!("--shard {shard} {target}"));
+            let notices = self.site.notices(&line).await;
+            assert!(!notices.contains("warning"), "{line}: {notices}");
+            self.log += &self.site.tick().await;
+        }
+        self.site.notices(resume).await;
+    }
+
+    /// Ends the producer, and asserts that the handler gets each record once, except the first `unwanted` ones.
+    async fn assert_each_record_once(mut self, unwanted: usize) {
+        self.sales.lock().unwrap().is_stopped = true;
+        self.producer.await.unwrap();
+        self.log += &self.site.tick().await;
+
+        let mut totals = self.site.handled().totals;
+        // A stalled machine loses leases, and records then repeat.
+        if lost_leases(&self.log) > 0 {
+            totals.values_mut().for_each(|total| *total = 1);
+        }
+        let written = self.sales.lock().unwrap().written.split_off(unwanted);
+        assert_eq!(totals, written.into_iter().map(|name| (name, 1)).collect());
+    }
+}
+
+async fn produce(kinesis: aws_sdk_kinesis::Client, sales: Arc<Mutex<Sales>>) {
+    for (number, key) in KEYS.into_iter().cycle().enumerate() {
+        let name = format!("{key}-{number}");
+        let mut sale = json!({ "key": name, "type": "sale" });
+        match &*sales.lock().unwrap() {
+            Sales { is_stopped: true, .. } => return,
+            Sales { renamed, .. } if renamed.contains(&key) => {}
+            _ => sale["old"] = true.into(),
+        }
+        let request = kinesis.put_record().stream_name(STREAM).partition_key(key);
+        request.data(sale.to_string().into_bytes().into()).send().await.unwrap();
+        sales.lock().unwrap().written.push(name);
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+}
+
+/// Steps 3 to 5 for one shard: the options that name its position, unless the page leaves the shard out.
+fn target(shard: &str, position: &Value, matches: &str, earlier_log: &str) -> Option<String> {
+    let lines_of_shard = |text: &str| {
+        let lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        Vec::from_iter(lines.filter(|line| line["shard"] == shard))
+    };
+    let number = |field: &Value| field.as_str()?.parse::<SequenceNumber>().ok();
+
+    let checkpoint = number(&position["checkpoint"]);
+    let matches = lines_of_shard(matches).into_iter().filter_map(|line| number(&line["sequence"]));
+    let last_match = matches.filter(|it| checkpoint.as_ref().is_none_or(|last| it <= last)).max();
+
+    let ended = lines_of_shard(earlier_log).into_iter().rfind(|it| it["event"] == "lease_ended");
+    let began_after = ended.map_or(Value::Null, |line| line["checkpoint"].clone());
+    if began_after == "SHARD_END" {
+        return None;
+    }
+    Some(match (last_match.max(number(&began_after)), position["start_at"].as_i64().unwrap()) {
+        (Some(sequence), _) => format!("--after {sequence}"),
+        (None, 0) => "--to trim_horizon".to_owned(),
+        (None, time) => format!("--to {time}"),
+    })
+}
+
+/// The operator gives `tail` the filter as it was `deployed`, which drops the same records as [`MISTYPED`].
+async fn filter_never_matched(deployed: &str) {
+    let mut incident = Incident::start().await;
+    incident.run_until_one_shard_lags().await;
+    let earlier_log = incident.log.clone();
+    incident.run_with(MISTYPED).await;
+
+    incident.repair(deployed, &earlier_log).await;
+    incident.assert_each_record_once(0).await;
+}
+
+/// The first shard's last match is before the deployment, and the second's after it.
+async fn filter_stopped_matching() {
+    let narrow = r#"{"data":{"old":[true]}}"#;
+    let mut incident = Incident::start().await;
+    incident.more_records().await;
+    incident.sales.lock().unwrap().renamed.push("a");
+    incident.run_until_one_shard_lags().await;
+    let earlier_log = incident.log.clone();
+    incident.run_with(narrow).await;
+    incident.sales.lock().unwrap().renamed.push("b");
+    incident.run_with(narrow).await;
+
+    // No run has seen the matches that follow.
+    incident.sales.lock().unwrap().renamed.clear();
+    incident.repair(narrow, &earlier_log).await;
+    incident.assert_each_record_once(0).await;
+}
+
+async fn filter_was_wrong_from_trim_horizon() {
+    let mut incident = Incident::start().await;
+    incident.run_with(MISTYPED).await;
+    // Only one of the shards goes on.
+    incident.more_records().await;
+    incident.site.tick_with(&[("LEASEHOLD_MAX_SHARDS", "1")]).await;
+
+    incident.repair(MISTYPED, "").await;
+    incident.assert_each_record_once(0).await;
+}
+
+/// The records from before the reader's start must stay unread.
+async fn filter_was_wrong_from_a_time() {
+    let mut incident = Incident::start().await;
+    incident.more_records().await;
+    let start = incident.site.next_second().await;
+    incident.site.set("LEASEHOLD_START_AT", start);
+    incident.run_with(MISTYPED).await;
+
+    incident.repair(MISTYPED, "").await;
+    let records = incident.site.world.kinesis.records(STREAM).await.into_values().flatten();
+    let arrivals = records.map(|it| it.approximate_arrival_timestamp.unwrap().to_millis().unwrap());
+    let unwanted = arrivals.filter(|time| *time < start.as_millis()).count();
+    incident.assert_each_record_once(unwanted).await;
+}
+
+#[tokio::test]
+async fn repair_after_a_wrong_filter_gives_each_record_once() {
+    tokio::join!(
+        Box::pin(filter_never_matched(MISTYPED)),
+        // The last release ran such a filter, and `tail` now refuses it.
+        Box::pin(filter_never_matched(r#"{"eventName":["PutObject"]}"#)),
+        Box::pin(filter_stopped_matching()),
+        Box::pin(filter_was_wrong_from_trim_horizon()),
+        Box::pin(filter_was_wrong_from_a_time())
+    );
 }

@@ -259,12 +259,12 @@ impl Site {
         final_output(&reader).await;
     }
 
-    /// One run, which ends once `status` prints `text`.
-    pub(super) async fn tick_until_status_says(&self, text: &str) {
+    /// One run, which ends once `status` prints `text`. Returns its log.
+    pub(super) async fn tick_until_status_says(&self, text: &str) -> String {
         let reader = self.reader(&[]).await;
         let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
         until(text, async || self.run("status", 0).await[0].contains(text)).await;
-        final_output(&reader).await;
+        final_output(&reader).await
     }
 
     /// Like [`Self::attempt`], and asserts that the command exits with `code`.
