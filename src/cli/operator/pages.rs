@@ -30,6 +30,12 @@ pub(super) enum Visited {
     Rejected(SourceError),
 }
 
+/// Opens the stream's shards with a command's share of their quota.
+pub(super) fn viewer(context: &StreamContext) -> Viewer {
+    let share = context.profile().quota.default_share(READ_SHARE);
+    Viewer::new(context.source.clone(), &context.stream, share, context.store.now(), RETRY_LIMITS)
+}
+
 /// Passes a shard's records to `visitor`, in order and each once. `expected` is about how many it needs.
 pub(super) async fn visit(
     context: &StreamContext,
@@ -39,10 +45,7 @@ pub(super) async fn visit(
     mut visitor: impl FnMut(Record) -> ControlFlow<()>,
 ) -> Result<Visited, ToolError> {
     use SourceErrorKind::{InvalidPosition, Trimmed};
-    let api = context.source.clone();
-    let now = context.store.now();
-    let share = context.profile().quota.default_share(READ_SHARE);
-    let viewer = Viewer::new(api, &context.stream, share, now, RETRY_LIMITS);
+    let viewer = viewer(context);
     let mut view = viewer.open(shard, start).expecting(expected);
     let mut began_at = None;
     for pages in 1..=MAX_PAGES {

@@ -15,6 +15,7 @@ mod encrypted_queue;
 mod expired;
 mod failed_redrives;
 mod failing_lanes;
+mod filter_sample;
 mod filters;
 mod import;
 mod input;

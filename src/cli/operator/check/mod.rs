@@ -4,6 +4,7 @@ pub(crate) mod dynamodb;
 pub(crate) mod encryption;
 pub(crate) mod fan_out;
 pub(crate) mod record_age;
+pub(crate) mod sample;
 pub(crate) mod settings;
 pub(crate) mod tables;
 pub(crate) mod timeouts;

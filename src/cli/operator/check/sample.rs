@@ -1,0 +1,177 @@
+//! Reads a bounded sample of a stream's recent records (§check-samples-the-filter).
+
+use std::cell::Cell;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tokio::time::{sleep, timeout};
+
+use crate::cli::operator::backlog::user_records;
+use crate::cli::operator::survey::Survey;
+use crate::cli::operator::{StreamContext, ToolError, pages};
+use crate::lease::Checkpoint;
+use crate::lineage::Rows;
+use crate::record::Record;
+use crate::source::view::{ViewStart, Viewer};
+use crate::source::{Shard, ShardPhase, Start, Tip};
+
+/// The period that is read first. An older record would raise the stream's iterator age, on which its other consumers
+/// may alarm.
+const RECENT: Duration = Duration::from_secs(60);
+
+/// The period that is read if [`RECENT`] has no record.
+const QUIET: Duration = Duration::from_secs(3_600);
+
+/// A search ends after this time, with the records that it has by then.
+const SEARCH_LIMIT: Duration = Duration::from_secs(5);
+
+/// The wait between the two searches. A new view reads at once, whenever its shard was last read.
+const BETWEEN_SEARCHES: Duration = Duration::from_millis(500);
+
+const RECORDS_PER_SHARD: usize = 500;
+
+/// With this many records, no further shard is opened.
+const ENOUGH_RECORDS: usize = 5_000;
+
+const CONCURRENT_SHARDS: usize = 16;
+
+/// Some of a stream's recent records. It is empty if none was found.
+#[derive(Debug, Default)]
+pub(crate) struct Sample {
+    pub(crate) records: Vec<Sampled>,
+    /// How many open shards were not read, for lack of time or need.
+    pub(crate) unread_shards: usize,
+    pub(crate) stream_arn: String,
+}
+
+/// A record or a user record of a [`Sample`].
+#[derive(Debug)]
+pub(crate) struct Sampled {
+    pub(crate) shard: String,
+    pub(crate) record: Record,
+    /// Whether the shard's checkpoint has passed it.
+    pub(crate) is_passed: bool,
+}
+
+/// What a search has read of one shard.
+struct ShardSample<'a> {
+    shard: &'a Shard,
+    /// The newest records that were read.
+    records: VecDeque<Record>,
+    has_replied: bool,
+    /// The error of the last call, if that has failed.
+    error: Cell<Option<ToolError>>,
+}
+
+/// Reads a sample, in which aggregates are replaced by their user records if the reader `deaggregates`.
+///
+/// # Errors
+/// If no record was found, and a shard could not be read.
+pub(crate) async fn read(context: &StreamContext, deaggregates: bool) -> Result<Sample, ToolError> {
+    let survey = &Survey::read_allowing_recreation(context).await?;
+    let open = Vec::from_iter(survey.shards.values().filter(|shard| !shard.closed));
+    let parents = BTreeSet::from_iter(open.iter().flat_map(|shard| shard.parents()));
+    let parents = Vec::from_iter(parents.into_iter().filter_map(|id| survey.shards.get(id)));
+    let since = |period| Start::AtTimestamp(survey.stream_time() - period);
+    let searches = match context.stream.table() {
+        // A table's shard can be read only from its beginning, which is some hours ago at most.
+        Some(_) => [(open.clone(), Start::TrimHorizon), (parents, Start::TrimHorizon)],
+        None => [(open.clone(), since(RECENT)), ([open.clone(), parents].concat(), since(QUIET))],
+    };
+
+    let viewer = pages::viewer(context);
+    let mut unread = BTreeSet::from_iter(open.iter().map(|shard| &shard.id));
+    let mut records = Vec::new();
+    for (index, (shards, start)) in searches.into_iter().enumerate() {
+        if index > 0 {
+            sleep(BETWEEN_SEARCHES).await;
+        }
+        let mut error = None;
+        for found in search(&viewer, survey, &shards, &start).await {
+            if found.has_replied {
+                unread.remove(&found.shard.id);
+            }
+            error = error.or(found.error.take());
+            records.extend(found.into_sampled(survey, deaggregates));
+        }
+        if !records.is_empty() {
+            break;
+        }
+        if let Some(error) = error {
+            return Err(error);
+        }
+    }
+    Ok(Sample { records, unread_shards: unread.len(), stream_arn: survey.description.arn.clone() })
+}
+
+/// Reads the shards from `start`, until the time is up or there are enough records.
+async fn search<'a>(
+    viewer: &Viewer,
+    survey: &Survey,
+    shards: &[&'a Shard],
+    start: &Start,
+) -> Vec<ShardSample<'a>> {
+    let mut samples = Vec::from_iter(shards.iter().copied().map(ShardSample::of));
+    let total = &Cell::new(0);
+    let reads = stream::iter(&mut samples).for_each_concurrent(CONCURRENT_SHARDS, |sample| async {
+        if total.get() < ENOUGH_RECORDS {
+            sample.fill(viewer, survey, start).await;
+            total.set(total.get() + sample.records.len());
+        }
+    });
+    let _ = timeout(SEARCH_LIMIT, reads).await;
+    samples
+}
+
+impl<'a> ShardSample<'a> {
+    fn of(shard: &'a Shard) -> Self {
+        Self { shard, records: VecDeque::new(), has_replied: false, error: Cell::default() }
+    }
+
+    /// Reads up to the present, or until it has its share of recent records. It may be cancelled at any time.
+    async fn fill(&mut self, viewer: &Viewer, survey: &Survey, start: &Start) {
+        // The size of the records is unknown, and ten large ones would use the shard's quota for seconds.
+        let mut view = viewer.open(&self.shard.id, ViewStart::Position(start.clone())).expecting(1);
+        loop {
+            let next = view.next(|error, _| self.error.set(Some(error.clone().into())));
+            let page = match next.await {
+                Ok(page) => page,
+                Err(error) => return self.error.set(Some(error.into())),
+            };
+            self.error.set(None);
+            self.has_replied = true;
+            self.records.extend(page.records);
+            self.records.drain(..self.records.len().saturating_sub(RECORDS_PER_SHARD));
+
+            // A table's tip would take twelve seconds to confirm.
+            let is_at_end = page.phase == ShardPhase::Ended || page.tip >= Tip::Presumed;
+            let is_full = self.records.len() == RECORDS_PER_SHARD;
+            let has_reached =
+                |time| self.records.back().is_some_and(|it| it.arrived_at > Some(time));
+            if is_at_end
+                || has_reached(survey.latest())
+                || (is_full && has_reached(survey.stream_time() - RECENT))
+            {
+                return;
+            }
+        }
+    }
+
+    /// The records, beginning with the newest.
+    fn into_sampled(self, survey: &Survey, deaggregates: bool) -> Vec<Sampled> {
+        let stored = self.records.into_iter().rev();
+        let records: Vec<_> = match deaggregates {
+            true => stored.flat_map(|it| user_records(it, None)).take(RECORDS_PER_SHARD).collect(),
+            false => stored.collect(),
+        };
+        let shard = &self.shard.id;
+        let checkpoint = survey.row(shard).and_then(|row| row.checkpoint.as_ref());
+        let sampled = |record: Record| {
+            let is_passed = survey.is_finished(shard)
+                || matches!(checkpoint, Some(Checkpoint::At(last)) if record.sequence <= *last);
+            Sampled { shard: shard.clone(), record, is_passed }
+        };
+        records.into_iter().map(sampled).collect()
+    }
+}
