@@ -1,5 +1,6 @@
 //! Writes records to a stream: the limits of a request, and the retries of entries that Kinesis rejects.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use aws_sdk_kinesis::Client;
@@ -41,21 +42,26 @@ impl NewRecord {
 #[derive(Default)]
 pub(crate) struct PutBatch {
     records: Vec<NewRecord>,
+    keys: HashSet<String>,
     bytes: usize,
 }
 
 impl PutBatch {
-    /// Whether `record` fits. Kinesis keeps no order within a request, so it has each key once.
+    /// Whether `record` fits. Kinesis keeps no order within a request, and may reject any of its records, so a request
+    /// has each key once.
+    ///
+    /// A repeated key ends the batch, although later records might fit. The records of an interrupted `put` are
+    /// therefore the first of its input.
     pub(crate) fn accepts(&self, record: &NewRecord) -> bool {
-        let repeats_key = || self.records.iter().any(|other| other.key == record.key);
         let has_room =
             self.records.len() < REQUEST_RECORDS && self.bytes + record.size() <= REQUEST_BYTES;
         // A record above `REQUEST_BYTES` is sent alone.
-        self.records.is_empty() || (has_room && !repeats_key())
+        self.records.is_empty() || (has_room && !self.keys.contains(&record.key))
     }
 
     pub(crate) fn push(&mut self, record: NewRecord) {
         self.bytes += record.size();
+        self.keys.insert(record.key.clone());
         self.records.push(record);
     }
 }
@@ -211,19 +217,26 @@ mod tests {
 
     #[test]
     fn batch_stays_within_the_limits_of_a_request() {
+        let distinct = |count: usize| (0..count).map(|key| record(&key.to_string(), "x"));
         let small = record("a", "x");
-        assert!(batch(vec![small.clone(); 499]).accepts(&record("c", "x")));
-        assert!(!batch(vec![small.clone(); 500]).accepts(&small));
+        assert!(batch(distinct(499)).accepts(&small));
+        assert!(!batch(distinct(500)).accepts(&small));
         let large = record("b", vec![0; REQUEST_BYTES]);
         assert!(batch([]).accepts(&large));
-        assert!(!batch([small.clone()]).accepts(&large));
-        assert!(batch([small]).accepts(&record("c", "x")));
+        assert!(!batch([small]).accepts(&large));
+    }
+
+    #[test]
+    fn batch_has_each_key_once() {
+        let batch = batch([record("a", "x"), record("b", "x")]);
+        assert!(!batch.accepts(&record("a", "y")));
+        assert!(batch.accepts(&record("c", "x")));
     }
 
     #[seeded::test]
     async fn only_rejected_entries_are_retried() {
         let mut producer = producer(|index, _| index % 2 == 0);
-        let records = (0..9).map(|index| record("key", index.to_string()));
+        let records = (0..9).map(|index| record(&index.to_string(), "x"));
         producer.send(batch(records), &CancellationToken::new()).await.unwrap();
         assert_eq!(producer.written, 9);
     }

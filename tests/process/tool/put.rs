@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use leasehold_testkit::proxy::{Error, Rule};
+use leasehold_testkit::proxy::{Error, FaultProxy, Rule};
 use leasehold_testkit::wait::until;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
@@ -17,6 +17,10 @@ async fn stored(tool: &Tool) -> Vec<(String, String)> {
         ["partition_key", "text"].map(|name| record[name].as_str().unwrap().to_owned()).into()
     };
     lines.lines().map(record).collect()
+}
+
+async fn payloads(tool: &Tool) -> Vec<String> {
+    stored(tool).await.into_iter().map(|(_, payload)| payload).collect()
 }
 
 fn file(contents: &str) -> tempfile::NamedTempFile {
@@ -36,7 +40,7 @@ async fn file_is_put_in_batches_with_keys_from_a_field() {
     let world = world(1).await;
     let tool = Tool::of(&world);
     let records: Vec<_> = (0..1_100)
-        .map(|n| ((n % 7).to_string(), json!({"id": n % 7, "n": n}).to_string()))
+        .map(|n| ((n % 700).to_string(), json!({"id": n % 700, "n": n}).to_string()))
         .collect();
     let input = file(&records.iter().map(|(_, data)| format!("{data}\r\n")).collect::<String>());
     let line = format!("put orders {} --key-field id", input.path().display());
@@ -75,7 +79,7 @@ async fn data_that_names_a_file_is_put_as_text_with_a_note() {
         let note = note.replace('\'', "");
         assert_eq!(note.contains(&format!("end the command with `{path}`")), has_note, "{note}");
     }
-    assert_eq!(Vec::from_iter(stored(&tool).await.into_iter().map(|(_, text)| text)), texts);
+    assert_eq!(payloads(&tool).await, texts);
 }
 
 #[tokio::test]
@@ -88,7 +92,6 @@ async fn invalid_file_puts_nothing() {
         (format!("put orders {path} /no/such/file"), 3, "/no/such/file"),
         (format!("put {path}"), 2, "put STREAM FILE"),
         (format!("put typo {path}"), 3, "stream typo was not found"),
-        (format!("put orders {path} --ordered"), 2, "--key"),
     ] {
         tool.fails(&line, code, part).await;
     }
@@ -128,14 +131,42 @@ async fn interrupted_put_reports_its_count() {
 }
 
 #[tokio::test]
-async fn ordered_put_sends_a_key_once_per_request_and_outlasts_throttling() {
+async fn put_sends_a_key_once_per_request_and_outlasts_throttling() {
     let world = world(1).await;
     let tool = Tool::of(&world);
     world.kinesis_proxy.rule(Rule::on("PutRecords").answer(Error::throttled_kinesis()).once());
-    tool.ok("put --stream orders --key k --ordered --data a --data b --data c").await;
+    tool.ok("put --stream orders --key k --data a --data b --data c").await;
     assert_eq!(world.kinesis_proxy.count("PutRecords"), 4);
-    let payloads: Vec<_> = stored(&tool).await.into_iter().map(|(_, data)| data).collect();
-    assert_eq!(payloads, ["a", "b", "c"]);
+    assert_eq!(payloads(&tool).await, ["a", "b", "c"]);
+}
+
+#[tokio::test]
+async fn throttled_record_is_not_overtaken_by_its_key() {
+    let world = world(1).await;
+    // One proxy takes the first record out of a request, and the other reports it as throttled.
+    let with_several = || Rule::on("PutRecords").matching(|it| it["Records"][1].is_object()).once();
+    world.kinesis_proxy.rule(with_several().change_request(|request| {
+        request["Records"].as_array_mut().unwrap().remove(0);
+    }));
+    let front = FaultProxy::start(&world.kinesis_proxy.url()).await;
+    let throttled = front.rule(with_several().change_reply(|reply| {
+        let entry = json!({ "ErrorCode": "ProvisionedThroughputExceededException" });
+        reply["Records"].as_array_mut().unwrap().insert(0, entry);
+        reply["FailedRecordCount"] = json!(1);
+    }));
+    let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_KINESIS", front.url());
+
+    let record = |id, n| json!({ "id": id, "n": n }).to_string();
+    let lines = [1, 2, 3].map(|n| format!("{}\n{}\n", record("a", n), record("b", n)));
+    let input = file(&lines.concat());
+    tool.ok(&format!("put orders {} --key-field id", input.path().display())).await;
+    assert_eq!(throttled.hits(), 1);
+
+    let mut stored = stored(&tool).await;
+    // The sort is stable, so each key's records keep their order.
+    stored.sort_by_key(|(key, _)| key.clone());
+    let expected = ["a", "b"].map(|id| [1, 2, 3].map(|n| (id.to_owned(), record(id, n))));
+    assert_eq!(stored, expected.concat());
 }
 
 #[tokio::test]
@@ -179,17 +210,31 @@ async fn a_wrapper_is_put_as_it_is_with_one_warning() {
 }
 
 #[tokio::test]
-async fn objects_without_line_breaks_are_one_record_with_a_warning() {
+async fn json_that_is_not_one_record_a_line_is_put_only_with_a_format() {
     let world = world(1).await;
     let tool = Tool::of(&world);
-    let input = file(r#"{"a":1}{"a":2}"#);
-    let line = format!("put orders {}", input.path().display());
-    let [_, warning] = tool.run(&line, 0).await;
-    assert!(warning.contains("becomes one record: --format json puts each"), "{warning}");
+    let both = [r#"{"a":1}"#, r#"{"a":2}"#];
+    let mut expected = Vec::new();
+    for (contents, format, records) in [
+        ("[{\"a\":1},{\"a\":2}]\r\n", "json", &both[..]),
+        (r#"{"a":1}{"a":2}"#, "json", &both),
+        ("{\"a\":1}\n{\"a\":\n2}", "json", &both),
+        ("[42]", "lines", &["[42]"]),
+        ("{\n[INFO] started", "lines", &["{", "[INFO] started"]),
+    ] {
+        let input = file(contents);
+        let line = format!("put orders {}", input.path().display());
+        tool.fails(&line, 2, &format!("--format {format}")).await;
+        tool.ok(&format!("{line} --format {format}")).await;
+        expected.extend_from_slice(records);
+    }
 
-    tool.ok(&format!("{line} --format json --key k")).await;
-    let payloads = Vec::from_iter(stored(&tool).await.into_iter().map(|(_, payload)| payload));
-    assert_eq!(payloads, [r#"{"a":1}{"a":2}"#, r#"{"a":1}"#, r#"{"a":2}"#]);
+    // A pipe's lines are put as they arrive, but its first array must wait for the input's end.
+    let mut process = piped(&tool, "put orders");
+    process.stdin.take().unwrap().write_all(b"[1,2]\n").await.unwrap();
+    let output = within("its end", process.wait_with_output()).await.unwrap();
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    assert_eq!(payloads(&tool).await, expected);
 }
 
 /// The output of the `jq` command that `put` advises for this input. The tests do not require jq: without it, only the

@@ -26,8 +26,8 @@ fn lines_are_the_same_however_they_were_saved() {
 #[test]
 fn input_that_is_not_lines_of_text_needs_a_format() {
     let inputs: [(&[u8], _); 5] = [
-        (b"{\n  \"a\": 1\n}\n", "line 1 of input begins JSON"),
-        (b"\n[{\"a\":1},\n{\"a\":2}]", "line 2 of input begins JSON"),
+        (b"{\n  \"a\": 1\n}\n", "line 1 of input is incomplete JSON"),
+        (b"\n[{\"a\":1},\n{\"a\":2}]", "line 2 of input is incomplete JSON"),
         (b"a\rb\r", "carriage returns"),
         (b"a\ncaf\xe9\n", "line 2 of input is not UTF-8"),
         (b"a\0\n\0", "not UTF-8"),
@@ -37,7 +37,47 @@ fn input_that_is_not_lines_of_text_needs_a_format() {
         assert!(error.contains(part), "{error}");
         assert!(payloads(Some(Format::Lines), input).is_ok());
     }
-    assert_eq!(payloads(None, "{\"broken\nnot json").unwrap().len(), 2);
+}
+
+#[test]
+fn json_that_is_not_one_record_a_line_needs_a_format() {
+    for (input, part) in [
+        (r#"[{"a":1},{"a":2}]"#, "input is one JSON array"),
+        ("\u{feff}\r\n  [1, 2] \r\n\r\n", "input is one JSON array"),
+        ("[]", "input is one JSON array"),
+        (r#"[{"a":NaN},{"a":2},]"#, "input is one JSON array"),
+        ("[{'a': 1}]", "input is one JSON array"),
+        (r#"{"a":1}{"a":2}"#, "line 1 of input has several JSON objects"),
+        ("{}\n{\"a\":1}\t{\"a\":", "line 2 of input has several JSON objects"),
+        (r#"[{"a":1}][{"a":2}]"#, "has several JSON objects"),
+        (r#"{"a":1}, {"a":2}"#, "has a comma after"),
+        ("{\"a\":1},\n{\"a\":2}", "has a comma after"),
+        ("{\"a\":1}\n{\"a\":2", "line 2 of input is incomplete JSON"),
+        ("{\"a\":1}\n{\"bro\n{}", "line 2 of input is incomplete JSON"),
+        ("{\"a\":1\n,\"b\":2}", "is incomplete JSON"),
+        ("{\"a\":NaN,\n\"b\":2}", "is incomplete JSON"),
+    ] {
+        let error = payloads(None, input).unwrap_err();
+        assert!(error.contains(part) && error.contains("--format json"), "{input}: {error}");
+        assert!(payloads(Some(Format::Lines), input).is_ok(), "{input}");
+    }
+}
+
+#[test]
+fn lines_that_only_begin_like_json_need_no_format() {
+    for input in [
+        "[INFO] started",
+        "[2026-12-01 10:00:00] started [ok]",
+        "[42] [7] started",
+        "{main} started",
+        r#"{"text": "}{"} was sent {twice}"#,
+        r#"{"a":1},second column"#,
+        r#"{"a":NaN}"#,
+        "[1,2]\n[3,4]\n[5,6]",
+        "id,name\n1,[a",
+    ] {
+        assert_eq!(payloads(None, input).unwrap(), Vec::from_iter(input.lines()));
+    }
 }
 
 #[test]
@@ -49,11 +89,8 @@ fn json_values_keep_their_members_and_numbers() {
 }
 
 #[test]
-fn objects_without_line_breaks_are_refused_only_if_they_are_too_large() {
-    let few = r#"{"a":1}{"a":2}"#;
-    assert_eq!(payloads(None, few).unwrap(), [few]);
-
-    let many = few.repeat(100);
+fn too_large_line_of_objects_names_its_format() {
+    let many = r#"{"a":1}{"a":2}"#.repeat(100);
     assert!(payloads(None, &many).unwrap_err().contains("several objects, use --format json"));
     assert_eq!(payloads(Some(Format::Json), &many).unwrap().len(), 200);
 }
