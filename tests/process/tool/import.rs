@@ -47,3 +47,20 @@ async fn import_claims_only_what_it_has_seen() {
     assert!(plan.contains("No renewal of the KCL's leases was seen."), "{plan}");
     assert!(!plan.contains("stopped"), "{plan}");
 }
+
+#[tokio::test]
+async fn lease_at_latest_needs_a_start() {
+    let world = world(1).await;
+    world.dynamo.create_table("kcl", "leaseKey", None).await;
+    checkpoint_at(&world, "LATEST").await;
+    let waiting = put(&world, b"after the KCL has stopped").await;
+    let tool = Tool::of(&world);
+
+    let plan = tool.fails("import --from kcl --apply --yes", 2, "nothing was changed").await;
+    assert!(plan.contains("give a time before the KCL stopped with --start-at"), "{plan}");
+    tool.run("import --from kcl --apply --start-at latest", 5).await;
+    assert!(world.dynamo.rows(TABLE).await.is_empty());
+
+    tool.ok("import --from kcl --apply --start-at 10m").await;
+    assert_eq!(handled(&world).await, [waiting]);
+}

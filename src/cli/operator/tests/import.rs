@@ -60,16 +60,12 @@ async fn run_continues_inside_an_aggregate() {
 
 #[seeded::test]
 async fn sentinels_start_where_the_kcl_would() {
-    for (sentinel, has_time, expected) in [
-        ("TRIM_HORIZON", true, "abc"),
-        ("LATEST", false, "c"),
-        ("LATEST", true, "bc"),
-        ("AT_TIMESTAMP", true, "bc"),
-    ] {
+    for (sentinel, expected) in [("TRIM_HORIZON", "abc"), ("LATEST", "bc"), ("AT_TIMESTAMP", "bc")]
+    {
         let site = Site::new(1);
         site.put(0, "a");
         sleep(secs(5)).await;
-        let start = has_time.then(|| Position::AtTimestamp(site.clock.wall()));
+        let start = Some(Position::AtTimestamp(site.clock.wall()));
         // The child has no lease yet.
         site.stream.split(&id(0));
         site.put(1, "b");
@@ -149,7 +145,7 @@ async fn every_malformed_row_is_listed() {
         ),
     ];
     let (mut items, parts): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
-    items.push(lease(&id(7), "LATEST", &[]));
+    items.push(lease(&id(7), "TRIM_HORIZON", &[]));
     let listed = site.plan(&items, None).await.unwrap().malformed;
     assert!(
         listed.len() == parts.len()
@@ -171,7 +167,7 @@ async fn interrupted_edit_still_needs_overwrite() {
     site.run(Position::TrimHorizon).await;
     pause::set_pause(&site.context, |state| state.editing(true)).await.unwrap();
     let items = [lease(&id(0), "LATEST", &[])];
-    assert_fails(site.import(&items, None).await, Exit::Refused, "--overwrite");
+    assert_fails(site.import(&items, Some(Position::Latest)).await, Exit::Refused, "--overwrite");
 }
 
 #[seeded::test]
@@ -180,10 +176,10 @@ async fn repeated_import_keeps_the_time_of_latest() {
     let items = [0, 1].map(|shard| lease(&id(shard), "LATEST", &[]));
     site.link.loses_replies.store(false, Ordering::SeqCst);
     site.link.cut_after(2);
-    assert_fails(site.import(&items, None).await, Exit::Failed, "stays paused");
+    assert_fails(site.import(&items, Some(Position::Latest)).await, Exit::Failed, "stays paused");
     site.put(0, "a");
     site.link.cut_after(usize::MAX);
-    site.import(&items, None).await.unwrap();
+    site.import(&items, Some(Position::Latest)).await.unwrap();
     assert_eq!(site.run(Position::Latest).await, "a");
 }
 
@@ -197,6 +193,18 @@ async fn one_listing_does_not_prove_that_an_unfinished_shard_is_gone() {
     assert_fails(plan, Exit::Failed, "try again");
     site.stream.forget(&id(1));
     assert!(site.plan(&items, None).await.unwrap().notes[0].contains("UNFINISHED"));
+}
+
+#[seeded::test]
+async fn only_a_start_at_latest_warns() {
+    let site = Site::new(2);
+    let items = [lease(&id(0), "LATEST", &[]), lease(&id(1), "TRIM_HORIZON", &[])];
+    let survey = site.survey().await;
+    let plan = site.plan(&items, Some(Position::Latest)).await.unwrap();
+    let warning = plan.latest_warning(&survey).unwrap();
+    assert!(warning.starts_with("1 of 2 shards"), "{warning}");
+    let plan = site.plan(&items, Some(Position::TrimHorizon)).await.unwrap();
+    assert_eq!(plan.latest_warning(&survey), None);
 }
 
 #[seeded::test]
