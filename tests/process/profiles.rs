@@ -341,7 +341,7 @@ async fn a_handlers_clients_keep_their_attempts() {
 }
 
 #[tokio::test]
-async fn the_tool_warns_only_if_it_overlooks_the_default_profile_variable() {
+async fn default_profile_variable_is_refused_only_if_it_would_matter() {
     let world = world(1).await;
     // The profile `other` does not exist, so the command works only with the default one.
     let machine = || {
@@ -350,25 +350,53 @@ async fn the_tool_warns_only_if_it_overlooks_the_default_profile_variable() {
         Machine::new(&world, config, credentials).with("AWS_DEFAULT_PROFILE", "other")
     };
     let alone = || machine().without("AWS_PROFILE");
-    for (machine, arguments, warnings) in [
-        (alone(), "status", 1),
-        (alone(), "streams --json", 1),
-        (alone().keeping(["AWS_ACCESS_KEY_ID", ""]), "status", 1),
+    for (machine, arguments, code) in [
+        (alone(), "pause", 2),
+        (alone(), "streams --json", 2),
+        (alone().with("AWS_CONFIG_FILE", "/nowhere"), "status", 2),
+        (alone().keeping(["AWS_ACCESS_KEY_ID", "AWS_REGION"]), "status", 2),
+        (alone().keeping(KEY_VARIABLES), "status", 2),
+        (alone().keeping(REGION_VARIABLES), "status", 2),
+        (alone().keeping(KEY_VARIABLES).keeping(REGION_VARIABLES), "status", 0),
+        (alone().keeping(KEY_VARIABLES), "status --region us-east-1", 0),
         (alone(), "status --profile prod", 0),
         (machine(), "status", 0),
-        (alone().keeping(KEY_VARIABLES), "status", 0),
         (alone().with("AWS_DEFAULT_PROFILE", "default"), "status", 0),
         (alone().with("AWS_DEFAULT_PROFILE", ""), "status", 0),
     ] {
         let tool = machine.program(TOOL.as_ref()).args(arguments.split(' ')).spawn().await;
-        assert!(within("its end", tool.wait()).await.success(), "{}", tool.output());
-        let stderr = tool.stderr();
-        let found = Vec::from_iter(stderr.lines().filter(|it| it.contains("AWS_DEFAULT_PROFILE")));
-        assert_eq!(found.len(), warnings, "{arguments}: {stderr}");
-        assert!(found.iter().all(|it| it.starts_with("warning: ") && it.contains(" AWS_PROFILE")));
+        let status = within("its end", tool.wait()).await;
+        assert_eq!(status.code(), Some(code), "{arguments}: {}", tool.output());
+        assert_eq!(tool.stderr().contains("AWS_DEFAULT_PROFILE"), code == 2, "{}", tool.output());
     }
+    assert!(world.dynamo.rows(TABLE).await.is_empty());
+}
 
-    // The warning also precedes a failure.
-    let output = alone().with("AWS_CONFIG_FILE", "/nowhere").tool("status").await.output;
-    assert!(output.starts_with("warning: ") && output.contains("no AWS region"), "{output}");
+#[tokio::test]
+async fn put_reaches_only_the_account_of_the_default_profile_variable() {
+    let (default, prod) = (world(1).await, world(1).await);
+    let profile = |name, account: &World| {
+        format!("{}endpoint_url = {}\n", CONFIG.replace("prod", name), account.kinesis_proxy.url())
+    };
+    let config = profile("default", &default) + &profile("prod", &prod);
+    let credentials = format!("{KEYS}{}", KEYS.replace("prod", "default"));
+    // Each profile names its own stand-in.
+    let machine = || {
+        Machine::new(&default, &config, &credentials)
+            .without("AWS_ENDPOINT_URL")
+            .without("AWS_ENDPOINT_URL_KINESIS")
+            .with("AWS_DEFAULT_PROFILE", "prod")
+    };
+
+    let refused = machine().without("AWS_PROFILE").tool("put orders --data a").await;
+    assert!(!refused.has_worked && refused.output.contains("set AWS_PROFILE=prod"), "{refused:?}");
+    let advised = machine().with("AWS_PROFILE", "prod").tool("put orders --data a").await;
+    assert!(advised.has_worked, "{advised:?}");
+
+    let tail = "tail orders --since trim_horizon --no-follow --json --profile";
+    for (name, records) in [("default", 0), ("prod", 1)] {
+        let tailed = machine().tool(&format!("{tail} {name}")).await;
+        assert!(tailed.has_worked, "{tailed:?}");
+        assert_eq!(tailed.output.matches(r#""text":"a""#).count(), records, "{tailed:?}");
+    }
 }

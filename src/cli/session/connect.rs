@@ -73,7 +73,7 @@ pub(super) async fn connect(global: &GlobalArguments) -> Result<SdkConfig, ToolE
 }
 
 /// Fails if the AWS CLI would take the keys or the region from the profile in `AWS_DEFAULT_PROFILE`. The SDK ignores that
-/// variable, also in a reader on this machine, and would use another account or region.
+/// variable, and would use another account or region. Following it here would move existing scripts to another account.
 async fn require_no_ignored_profile(has_region: bool) -> Result<(), ToolError> {
     let value = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let Some(ignored) = value("AWS_DEFAULT_PROFILE").filter(|name| name != "default") else {
@@ -86,7 +86,7 @@ async fn require_no_ignored_profile(has_region: bool) -> Result<(), ToolError> {
         return Ok(());
     }
     let text = format!(
-        "this tool does not follow AWS_DEFAULT_PROFILE: set AWS_PROFILE={}, or use --profile",
+        "this tool does not follow AWS_DEFAULT_PROFILE, and could act on another account or region: set AWS_PROFILE={}, or use --profile",
         quoted(&ignored)
     );
     Err(ToolError::new(Exit::Usage, text))
