@@ -6,6 +6,7 @@ use std::time::Duration;
 use aws_sdk_dynamodb::types::TransactWriteItem;
 
 use super::estimate::BATCH_BYTES;
+use super::heartbeat::Unreplaced;
 use super::inserts::Inserts;
 use super::job::{Backfill, BackfillSettings, Notice, Step, name_of};
 use super::row::BackfillRow;
@@ -122,12 +123,15 @@ impl Backfill<'_> {
                 let throttled_records = throttled_records.filter(|records| *records > 1);
                 (self.on_notice)(Notice::Retry { error, keys, throttled_records });
             };
+            let unreplaced = Unreplaced { context, row: row.clone() };
             let origin = Origin {
                 stream: &context.stream,
                 stream_arn,
                 shard,
                 stop: &self.stop,
                 on_retry: &on_retry,
+                // A transaction has this check as its condition.
+                precondition: if settings.transactions.is_on() { None } else { Some(&unreplaced) },
             };
             let mut count =
                 settings.transactions.is_on().then_some(CountJournal { context, settings, row });

@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use indicatif::HumanBytes;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -10,7 +11,8 @@ use super::job::{Backfill, refusal, running, superseded};
 use super::row::{BackfillRow, Phase};
 use super::spool::{self, SharedSpool};
 use super::store;
-use crate::cli::operator::{Exit, ToolError};
+use crate::cli::operator::delivery::Precondition;
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::util::sync::lock;
 
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -20,6 +22,27 @@ pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How often another process's heartbeat is read.
 const POLL: Duration = Duration::from_secs(1);
+
+/// Checks that no other process has taken over since this one wrote `row`. That can happen whenever the heartbeat
+/// lapses, as during a prompt for credentials, and the next beat would come too late to prevent a call.
+pub(super) struct Unreplaced<'a> {
+    pub(super) context: &'a StreamContext,
+    pub(super) row: BackfillRow,
+}
+
+#[async_trait(?Send)]
+impl Precondition for Unreplaced<'_> {
+    async fn check(&self) -> Result<(), ToolError> {
+        let Self { context, row } = self;
+        // No process takes over from a recent heartbeat, so a steady delivery needs no read.
+        if row.heartbeat.is_some_and(|beat| context.store.now().since(beat) < INTERVAL) {
+            return Ok(());
+        }
+        let stored = store::read_row(context).await?;
+        let is_unchanged = stored.is_same_phase(row) && stored.delivered == row.delivered;
+        if is_unchanged { Ok(()) } else { Err(superseded()) }
+    }
+}
 
 impl Backfill<'_> {
     /// Does the `work` of the backfill `id`. If a check fails meanwhile, the work is stopped as by a signal.

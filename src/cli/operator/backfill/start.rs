@@ -58,7 +58,7 @@ impl Backfill<'_> {
             // Nothing is delivered yet, so starting afresh counts no item twice.
             (Some(Phase::Preparing), Err(why)) => Ok(Course::New { discarded: Some(why) }),
             (_, Ok(spool)) => self.continue_delivery(row, spool).await,
-            // A process that waits for its credentials has no heartbeat, and may deliver one more batch.
+            // A process that waits for its credentials has no heartbeat, and could refill the view before the restart.
             (_, Err(why)) => Err(refusal(format!(
                 "cannot continue the backfill, because {why}: repeat it on the same machine with the same --spool, or \
                  make sure that its process has ended, and only then {START_OVER}"

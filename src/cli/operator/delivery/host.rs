@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::iter::repeat_n;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -253,11 +252,10 @@ impl<J: Journal> Host for ToolHost<'_, J> {
     }
 
     async fn prepare(&mut self, work: &mut Work, before: Attempts) -> Result<Prepared<()>, Halt> {
-        let awaits_code = credentials::until_loaded().now_or_never().is_none();
         self.take_turn().await?;
-        // A backfill has no heartbeat meanwhile, so another one may have taken its place.
-        if awaits_code && matches!(self.settings.on_failure, OnFailure::Retry) {
-            return Err(Halt::Outdated);
+        if let Some(precondition) = self.origin.precondition {
+            let checked = self.origin.stop.run_until_cancelled(precondition.check()).await;
+            checked.ok_or(Halt::Interrupted)?.map_err(Halt::Error)?;
         }
         let batch = work.batch(|records| self.batch_of(records));
         self.called = batch.len();

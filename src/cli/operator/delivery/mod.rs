@@ -11,6 +11,7 @@ mod turns;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use tokio_util::sync::CancellationToken;
 
 use self::host::{Failures, ToolHost};
@@ -66,6 +67,13 @@ pub(super) struct Origin<'a> {
     /// Ends the wait before a retry.
     pub(super) stop: &'a CancellationToken,
     pub(super) on_retry: &'a dyn Fn(Retry<'_>),
+    pub(super) precondition: Option<&'a dyn Precondition>,
+}
+
+/// What a command checks before each call, after any wait for credentials. An error ends the delivery.
+#[async_trait(?Send)]
+pub(super) trait Precondition {
+    async fn check(&self) -> Result<(), ToolError>;
 }
 
 /// A failure that is about to be retried.

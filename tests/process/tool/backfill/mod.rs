@@ -4,6 +4,7 @@ mod bench;
 mod notices;
 mod outage;
 mod plan;
+mod replaced;
 mod spools;
 mod unhandled;
 
