@@ -125,7 +125,9 @@ async fn ctrl_c_finishes_the_batch_and_releases_the_lease() {
     let (world, directory) = (processes::world(1).await, tempfile::tempdir().unwrap());
     let sequence = put(&world, b"a").await;
     let command = tool(&world, directory.path(), "run --start-at trim_horizon");
-    let mut child = started(with_script(command, "touch started; sleep 1"), directory.path()).await;
+    let mut child =
+        started(with_script(command, "cat >/dev/null; touch started; sleep 1"), directory.path())
+            .await;
     press_ctrl_c(&child);
     assert!(within("the tool's end", child.wait()).await.unwrap().success());
     assert_eq!(checkpoint(&world).await, Some(sequence));
@@ -168,7 +170,7 @@ async fn a_call_that_outlasts_the_timeout_fails_and_is_retried() {
     let sequence = put(&world, b"a").await;
     let mut command = tool(&world, directory.path(), RUN);
     command.env("LEASEHOLD_TARGET_TIMEOUT_MS", "1000");
-    let script = "[ -e again ] || { touch again; sleep 300; }";
+    let script = "cat >/dev/null; [ -e again ] || { touch again; sleep 300; }";
     let [_, error] = ended(with_script(command, script), 0).await;
     assert!(error.contains("was killed after 1000 ms"), "{error}");
     assert_eq!(checkpoint(&world).await, Some(sequence));

@@ -98,9 +98,9 @@ async fn a_bootstrap_without_the_flag_says_what_is_missing() {
 #[tokio::test]
 async fn a_node_handler_is_given_a_runtime_client_for_node() {
     let (laptop, _) = Laptop::with_records(&["a"]).await;
-    for (line, code) in [(format!("{DRAIN} --runtime"), 1), (DRAIN.to_owned(), 0)] {
+    for (line, code) in [(format!("{DRAIN} --runtime"), 1), (DRAIN.to_owned(), 2)] {
         let mut command = laptop.tool(&line);
-        command.args(["--", "true", "index.mjs"]);
+        command.args(["--", "sh", "-c", ":", "index.mjs"]);
         let [_, error] = Running::start(command).ends(code).await;
         assert!(error.contains("node bootstrap.mjs") && !error.contains("python"), "{error}");
     }

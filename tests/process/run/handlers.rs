@@ -77,3 +77,30 @@ async fn node_example_lets_an_outage_through() {
     let output = leasehold_testkit::wait::output(node).await;
     assert_eq!(output.stdout, b"LeaseholdUnavailable", "{output:?}");
 }
+
+/// Notes the day of a fixed time, which is noon in UTC. Without `TZ`, it imitates a machine that is 14 hours ahead.
+const DAILY_HANDLER: &str = r#"
+import datetime, os, time
+
+os.environ.setdefault("TZ", "LINT-14")
+time.tzset()
+
+def handler(event, context):
+    with open("days", "a") as file:
+        print(datetime.date.fromtimestamp(1796126400), file=file)
+"#;
+
+#[tokio::test]
+#[ignore = "needs Python: make test-all"]
+async fn redriven_handler_counts_days_in_utc_unless_a_zone_is_exported() {
+    let (laptop, _) = Laptop::with_records(&["a"]).await;
+    laptop.start(&format!("{DRAIN} --retries 0 --on-failure failed"), "exit 2").ends(0).await;
+    std::fs::write(laptop.path("app.py"), DAILY_HANDLER).unwrap();
+    let bootstrap = format!("{ROOT}/examples/bootstrap/bootstrap.py");
+    for exported in [None, Some(("TZ", "NZDT-13"))] {
+        let mut command = laptop.tool("redrive --from failed --apply --runtime --");
+        command.args([&python(), &bootstrap, "app.handler"]).env_remove("TZ").envs(exported);
+        Running::start(command).ends(0).await;
+    }
+    assert_eq!(laptop.read("days"), "2026-12-01\n2026-12-02\n");
+}

@@ -16,6 +16,7 @@ mod serve;
 mod stored_start;
 mod terminal;
 mod trial;
+mod unhandled;
 mod unix;
 
 use std::path::PathBuf;

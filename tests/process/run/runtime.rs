@@ -289,31 +289,3 @@ async fn sigterm_to_the_tool_and_its_runtime_is_no_attempt() {
     assert_eq!(laptop.checkpoint().await, None);
     assert_unowned(&laptop.world).await;
 }
-
-#[tokio::test]
-async fn a_program_that_looks_like_a_lambda_handler_gets_one_warning() {
-    let (laptop, _) = Laptop::with_records(&["a", "b"]).await;
-    for (script, warning) in [("true", Some("without reading its input")), ("head -c 1", None)] {
-        let [_, error] =
-            laptop.start(&format!("{DRAIN} --in-memory --batch-size 1"), script).ends(0).await;
-        let warnings: Vec<_> = error.lines().filter(|line| line.starts_with("warning")).collect();
-        assert_eq!(warnings.len(), usize::from(warning.is_some()), "{error}");
-        assert!(
-            warning.is_none_or(|it| warnings[0].contains(it) && warnings[0].contains("--runtime")),
-            "{error}"
-        );
-    }
-}
-
-/// §failure-in-reply
-#[tokio::test]
-async fn printed_error_document_is_retried() {
-    let (laptop, all) = Laptop::with_records(&["a"]).await;
-    let folder = tempfile::tempdir().unwrap();
-    let script = format!(
-        r#"cat >/dev/null; echo working; if mkdir {}/failed; then echo '{{"errorMessage": "down"}}'; else echo stored; fi"#,
-        folder.path().display()
-    );
-    assert_has(&laptop.start(DRAIN, &script).ends(0).await[0], "stored");
-    assert_eq!(laptop.checkpoint().await.as_ref(), all.last());
-}

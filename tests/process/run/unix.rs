@@ -44,8 +44,10 @@ async fn a_signal_to_the_tool_and_its_program_is_no_attempt() {
     {
         let (mut laptop, all) = Laptop::with_records(&["a"]).await;
         laptop.set(NO_RETRIES.into_iter().chain([("FIRST", all[0].as_str())]));
-        let tool = laptop
-            .start(FOLLOW, &format!("trap '{on_signal}' TERM; sleep 300 & echo $$ > pid; wait"));
+        let tool = laptop.start(
+            FOLLOW,
+            &format!("cat >/dev/null; trap '{on_signal}' TERM; sleep 300 & echo $$ > pid; wait"),
+        );
         let (program, pid) = (laptop.written("pid").await, tool.pid());
         kill(
             "TERM",

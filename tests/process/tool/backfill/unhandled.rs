@@ -1,4 +1,4 @@
-//! A handler that seems to succeed without having handled the items (§redrive-needs-handling).
+//! A handler that seems to succeed without having handled the items (§program-must-handle).
 
 use super::*;
 

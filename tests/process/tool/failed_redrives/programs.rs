@@ -1,4 +1,4 @@
-//! Programs that exit with 0 without having handled their batch (§redrive-needs-handling).
+//! Programs that exit with 0 without having handled their batch (§program-must-handle).
 
 use super::*;
 
