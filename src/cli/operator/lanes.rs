@@ -29,6 +29,16 @@ impl FinishedAhead<'_> {
         sequence > checkpoint && !partial.is_some_and(|partial| partial.covers(sequence, *user))
     }
 
+    /// Whether the lane of `record`'s key has finished a record after `sequence`.
+    pub(super) fn is_beyond(&self, record: &Record, sequence: &SequenceNumber) -> bool {
+        let sub_sequence = Some(u64::MAX);
+        self.positions.covers(&Record {
+            sequence: sequence.clone(),
+            sub_sequence,
+            ..record.clone()
+        })
+    }
+
     /// Whether they include `part`, which is the stream's record `whole` or one of its user records. The tool may unpack
     /// an aggregate that the reader did not, and the other way round.
     pub(super) fn include(&self, whole: &Record, part: &Record) -> bool {

@@ -562,8 +562,7 @@ async fn a_faulty_reply_has_the_request_id_except_in_its_root_error() {
     use crate::handler::{BatchContext, TumblingWindow};
     use crate::time::Timestamp;
 
-    let transactional =
-        BatchContext { fencing_token: None, is_transactional: true, is_redrive: false };
+    let transactional = BatchContext { is_transactional: true, ..BatchContext::default() };
     let window = TumblingWindow::new(Timestamp::from_secs(0), Timestamp::from_secs(60), "{}");
     for (batch, body) in [
         (batch([plain(1)]), r#"{"batchItemFailures":7}"#),

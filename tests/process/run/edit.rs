@@ -133,7 +133,8 @@ async fn a_terminal_returns_to_its_text_after_a_slip() {
     // The first visit loses the record's number, and the second restores it.
     laptop.edit_with_sed("s/^fixed/1: fixed/; s/1: typo/fixed/");
     for (answer, code, delivered) in [("\n", 2, &[][..]), ("y\n", 0, &["fixed"][..])] {
-        let mut terminal = on_terminal(&laptop, EDIT, &["sh", "-c", HANDLER]);
+        // This question is no risk to accept, so `--yes` does not answer it.
+        let mut terminal = on_terminal(&laptop, &format!("{EDIT} --yes"), &["sh", "-c", HANDLER]);
         terminal.prints("Edit again? [y/N]").await;
         terminal.child.stdin.as_mut().unwrap().write_all(answer.as_bytes()).await.unwrap();
         assert_has(&terminal.ends(code).await[0], "Waiting for the editor to close");

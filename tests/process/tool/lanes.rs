@@ -94,7 +94,7 @@ async fn releasing_a_parked_key_keeps_the_positions() {
     let mut row = site.row().await;
     row.insert("parked".to_owned(), AttributeValue::Ss(vec!["tea".to_owned()]));
     site.world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), row).await;
-    Tool::of(&site.world).ok("parked --release tea").await;
+    Tool::of(&site.world).ok("parked --release tea --yes").await;
     assert!(!site.row().await.contains_key("parked"));
     assert_eq!(site.skip_and_finish().await, "c");
 }
@@ -122,4 +122,26 @@ async fn rewind_only_removes_the_positions_of_a_lagging_shard() {
     assert!(row["checkpoint"] == checkpoint && !row.contains_key("lanes"), "{plan}{row:?}");
     assert!(plan.contains("replays what its lanes have handled"), "{plan}");
     site.run_until_blocked("bd").await;
+}
+
+/// §redrive-not-overtaken. The checkpoint is at `a`, and only the lane of `b` has gone on.
+#[tokio::test]
+async fn redrive_stops_at_a_key_whose_lane_has_gone_on() {
+    let site = Site::blocked().await;
+    let tool = Tool::of(&site.world).with("LEASEHOLD_PARK_FAILING_KEYS", true);
+    let tool = tool.with("LEASEHOLD_ON_FAILURE", "arn:aws:sqs:us-east-1:123456789012:unused");
+    for (key, code) in [("b", 5), ("x", 0)] {
+        let mut batch = redrive::failed(&site.world, 0, &[1]);
+        let sequence = site.sequences[1].parse().unwrap();
+        let partition_key = Some(key.into());
+        batch.records =
+            [leasehold::Record { sequence, partition_key, ..batch.records[0].clone() }].into();
+        let document = batch.documents(leasehold::destination::Fit::within(10_000)).next();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, document.unwrap().unwrap().json).unwrap();
+
+        let line = format!("redrive --from {} --apply -- /bin/cat", file.path().display());
+        let [delivered, _] = tool.run(&line, code).await;
+        assert_eq!(delivered.is_empty(), code == 5, "{key}: {delivered}");
+    }
 }

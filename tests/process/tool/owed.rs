@@ -105,8 +105,7 @@ async fn owed_records_are_shown_until_a_rust_reader_has_redriven_them() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: script")]
-async fn deleting_records_in_doubt_warns_and_asks() {
+async fn deleting_records_in_doubt_warns_and_needs_no_yes() {
     let failed = Failed::skipped().await;
     let Failed { tool, .. } = &failed;
     tool.ok(&format!("positions --output {}", failed.file("saved"))).await;
@@ -117,7 +116,6 @@ async fn deleting_records_in_doubt_warns_and_asks() {
     assert!(error.contains("0 records applied, 10 in doubt"), "{error}");
 
     let delete = failed.redrive("--apply --unconfirmed delete");
-    assert_eq!(tool.typing(&delete, "[y/N]", "\n").await, Some(5));
     assert_eq!(failed.owed().await["in_doubt"], 10);
     let [_, notes] = tool.run(&delete, 0).await;
     assert!(notes.contains("DELETES the records in doubt"), "{notes}");
@@ -159,9 +157,8 @@ async fn copying_batches_with_receipts_to_a_file_warns_and_asks() {
     let tool = tool.with("LEASEHOLD_ON_FAILURE", &bucket.arn).with(BUCKET_OWNER, ACCOUNT);
     tool.ok("skip 0").await;
     let line = format!("redrive --apply --handler jsonl:{}", failed.file("copy"));
-    if cfg!(target_os = "linux") {
-        assert_eq!(tool.typing(&line, "[y/N]", "\n").await, Some(5));
-    }
+    tool.declining(&line).await;
+    tool.run(&line, 5).await;
     assert_eq!(bucket.objects().await.len(), 1);
-    assert!(tool.run(&line, 0).await[1].contains("commits none of their writes"));
+    assert!(tool.agreeing(&line, 0).await.screen.contains("commits none of their writes"));
 }

@@ -67,7 +67,7 @@ async fn held_shard_is_shown_and_refused_until_released() {
     }
     tool.ok("resume").await;
     assert!(!tool.ok("status").await.contains("PAUSED"));
-    tool.ok("parked --release a").await;
+    tool.ok("parked --release a --yes").await;
     assert!(tool.ok("parked").await.ends_with(&format!("KEY\n{SHARD}  b\\n\n")));
 
     for line in ["reset --to latest --apply", "release --shard 0", "pause --wait --timeout 1"] {

@@ -49,7 +49,7 @@ impl Stacks {
                 .with("AWS_ENDPOINT_URL", Moto::shared().url())
                 .with("AWS_ENDPOINT_URL_LAMBDA", target.url())
                 .with("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", server.url())
-                .with("LEASEHOLD_HANDLER", "lambda:handler")
+                .with("LEASEHOLD_HANDLER", format!("lambda:handler-of-{leases}"))
                 .with("LEASEHOLD_START_AT", "trim_horizon")
                 .with("LEASEHOLD_ON_FAILURE", destination)
                 .with(BUCKET_OWNER, ACCOUNT)

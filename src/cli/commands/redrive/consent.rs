@@ -40,8 +40,9 @@ pub(super) fn confirm_losses(
     Ok(())
 }
 
-/// Warns if the options may leave a parked key's earlier batch behind. Any shard's parked keys count, because a key's
-/// records move to another shard in a reshard.
+/// Asks if the options may leave a parked key's earlier batch behind. That includes an export or an edit, since nothing
+/// shows later that its file has only a part. Any shard's parked keys count, because a key's records move to another
+/// shard in a reshard.
 pub(super) fn confirm_selection(
     survey: &Survey,
     arguments: &RedriveArguments,
@@ -50,7 +51,11 @@ pub(super) fn confirm_selection(
         return Ok(());
     }
     warn(overwrites::selection_warning());
-    confirm(if arguments.export.is_some() { "Export anyway?" } else { "Redrive anyway?" })
+    confirm(match arguments.export {
+        Some(_) => "Export anyway?",
+        None if arguments.apply => "Redrive anyway?",
+        None => "Edit anyway?",
+    })
 }
 
 /// Warns if a file's batches failed in another function than the reader's handler. A file may go to any reader,

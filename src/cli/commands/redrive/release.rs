@@ -1,73 +1,111 @@
-//! Asks before `parked --release` lets a key's new records overtake those that await a redrive.
-
-use std::time::Duration;
+//! Asks before `parked --release` lets a key's new records overtake those that await a redrive (§release-after-redrive).
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::interrupt;
+use super::{interrupt, renamed};
 use crate::cli::operator::paused::PauseState;
-use crate::cli::operator::redrive::{Mode, Pass, Redrive, RedriveSource, Selection, StoreAccess};
+use crate::cli::operator::redrive::{
+    COUNT_LAG, Mode, Pass, Redrive, RedriveSource, Selection, StoreAccess,
+};
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::text::{confirm, is_confirmed, warn, with_progress};
 use crate::cli::overwrites;
 use crate::cli::session::Session;
-use crate::cli::target::Target;
+use crate::cli::session::variables::ON_FAILURE;
+use crate::cli::target::stop_on_signal;
 use crate::destination::Service;
-
-/// How long a queue may still count the messages that a redrive has just deleted.
-const COUNT_LAG: Duration = Duration::from_secs(60);
+use crate::lineage::Rows;
 
 pub(in crate::cli) async fn confirm_release(
     session: &Session,
     survey: &Survey,
     key: &str,
 ) -> Result<(), ToolError> {
-    let warning = match survey.pause {
-        PauseState::Running => Some(overwrites::release_warning()),
-        _ if is_confirmed() => None,
-        _ => waiting_warning(session, survey, key).await?,
-    };
-    let Some(warning) = warning else { return Ok(()) };
-    warn(warning);
+    // A run goes on storing the key's records until it has noticed the pause.
+    let now = session.context()?.store.now();
+    let is_held = |shard: &str| survey.row(shard).is_some_and(|row| row.is_live(now));
+    let is_read = survey.pause == PauseState::Running
+        || survey.parked().into_iter().any(|(shard, parked)| parked == key && is_held(shard));
+
+    if is_read {
+        warn(overwrites::release_warning());
+    } else if !is_confirmed()
+        && let Some(finding) = find_waiting(session, survey, key).await?
+    {
+        warn(format!("{finding}, and the key's new records would OVERTAKE them: redrive first"));
+    } else {
+        return Ok(());
+    }
     let _exit_on_signal = interrupt::exit_on_signal(|_| {}).await?;
     confirm(&format!("Release {key:?} anyway?"))
 }
 
-/// A topic, or a destination that the tool does not know, cannot be searched. A later redrive stops at overtaken records.
-async fn waiting_warning(
+/// Says where records of `key` may wait, if anywhere.
+async fn find_waiting(
     session: &Session,
     survey: &Survey,
     key: &str,
 ) -> Result<Option<String>, ToolError> {
-    let own = session.destination.clone().filter(|arn| arn.service() != Service::Sns);
-    let Some(from) = own.map(RedriveSource::Destination) else { return Ok(None) };
-    let stop = CancellationToken::new();
-    Target::Setting(session.handler.clone(), None).stop_on_signal(stop.clone())?;
-    let search = || async {
-        let bucket_owner = session.bucket_owner(None);
-        let access = StoreAccess { bucket_owner, ..StoreAccess::new(&session.aws, &from) };
-        let selection = Selection { key: Some(key.to_owned()), ..Selection::default() };
-        let mode = Mode { pass: Pass::Preview, stop: stop.clone(), ..Mode::default() };
-        let mut redrive = Redrive::open(session.context()?, survey, access, selection, mode)?;
-        let collected = with_progress("Looking for the key's records", redrive.collect()).await;
-        redrive.close_after(collected).await.map(|()| redrive.list)
+    let from = match &session.destination {
+        Some(arn) if arn.service() != Service::Sns => RedriveSource::Destination(arn.clone()),
+        // A topic keeps nothing to search. A later redrive of its subscriber stops at the overtaken records.
+        Some(_topic) => return Ok(None),
+        None if session.is_of_function || session.variables.contains_key(ON_FAILURE) => {
+            return Ok(None);
+        }
+        None => {
+            return Ok(Some(format!(
+                "without --function or {ON_FAILURE}, the tool cannot see whether records of this key wait"
+            )));
+        }
     };
-    let mut found = search().await;
+    let stop = CancellationToken::new();
+    stop_on_signal(stop.clone(), None)?;
+
+    let mut found = search(session, survey, &from, key, &stop).await;
+    // This command usually follows a redrive, whose deleted messages a queue may still count as hidden.
     if found.as_ref().is_err_and(|error| error.exit == Exit::Refused) {
         let lag = stop.run_until_cancelled(sleep(COUNT_LAG));
         with_progress("Waiting for the queue's counts, which can lag by a minute", lag).await;
-        found = search().await;
+        found = search(session, survey, &from, key, &stop).await;
     }
     if stop.is_cancelled() {
         return Err(ToolError::interrupted());
     }
-    let finding = match found {
-        Ok(list) if !list.batches.is_empty() => format!("records of this key wait in {from}"),
-        Ok(list) if list.unseen == 0 && list.shortfall.is_none() => return Ok(None),
-        Ok(_) => format!("records of this key may be among the unseen messages of {from}"),
-        Err(error) => format!("records of this key may wait in {from} ({error})"),
+    Ok(found
+        .unwrap_or_else(|error| Some(format!("records of this key may wait in {from} ({error})"))))
+}
+
+/// Gives all messages back, because a question that is left open would hide them.
+async fn search(
+    session: &Session,
+    survey: &Survey,
+    from: &RedriveSource,
+    key: &str,
+    stop: &CancellationToken,
+) -> Result<Option<String>, ToolError> {
+    let bucket_owner = session.bucket_owner(None);
+    let access = StoreAccess { bucket_owner, ..StoreAccess::new(&session.aws, from) };
+    let selection = Selection { key: Some(key.to_owned()), ..Selection::default() };
+    let mode = Mode { pass: Pass::Preview, stop: stop.clone(), ..Mode::default() };
+    let mut redrive = Redrive::open(session.context()?, survey, access, selection, mode)?;
+    let work = async {
+        redrive.collect().await?;
+        redrive.count_held_back().await
     };
-    Ok(Some(format!("{finding}, and its new ones would OVERTAKE them: redrive first")))
+    let result = with_progress("Looking for the key's records", work).await;
+    let held_back = redrive.close_after(result).await?;
+
+    let list = &redrive.list;
+    Ok(if !list.batches.is_empty() {
+        Some(format!("records of this key wait in {from}"))
+    } else if held_back > 0 || list.shortfall.is_some() {
+        Some(format!("records of this key may be among the unseen messages of {from}"))
+    } else {
+        renamed::find(session, survey, list).map(|table| {
+            format!("records of this key may wait in {from} under the lease table {}", table.name)
+        })
+    })
 }

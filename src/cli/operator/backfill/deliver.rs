@@ -92,6 +92,7 @@ impl Backfill<'_> {
             batch_size: self.settings.batch_size,
             transactions: self.settings.transactions.clone(),
             invocation: "backfill",
+            lacks_window: false,
             on_failure: OnFailure::Retry,
             turns: None,
             retry_time: RETRY_TIME,

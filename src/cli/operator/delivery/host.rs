@@ -106,7 +106,9 @@ impl<'a, J: Journal> ToolHost<'a, J> {
         let Origin { stream, stream_arn, shard, .. } = self.origin;
         let batch = Batch::of_records(records).stream(stream.clone(), stream_arn);
         let is_transactional = self.journal.is_some();
-        let context = BatchContext { fencing_token: None, is_transactional, is_redrive: true };
+        let lacks_window = self.settings.lacks_window;
+        let context =
+            BatchContext { fencing_token: None, is_transactional, is_redrive: true, lacks_window };
         batch.shard(shard).invocation(self.settings.invocation).build().with_context(context)
     }
 

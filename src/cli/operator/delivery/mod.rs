@@ -33,6 +33,8 @@ pub(super) struct DeliverySettings {
     pub(super) transactions: TransactionSettings,
     /// The name that batches have in place of a run's.
     pub(super) invocation: &'static str,
+    /// See [`Batch::lacks_window`](crate::Batch::lacks_window).
+    pub(super) lacks_window: bool,
     pub(super) on_failure: OnFailure,
     /// How long calls and commits are retried without any progress.
     pub(super) retry_time: Duration,

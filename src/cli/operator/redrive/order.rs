@@ -30,27 +30,25 @@ pub(super) fn predecessors<'a>(
     })
 }
 
-/// Those of a batch's `records` whose keys are not parked, if the reader has gone on after the batch. Both come from one
-/// read of the rows, because a run stores a parked key no later than the checkpoint after its batch.
-pub(super) fn overtaken(
+/// Whether the reader may have handled a record of `record`'s key after the batch that ends at `end`.
+pub(super) fn has_gone_on(
     survey: &Survey,
     shard: &str,
-    records: &[Record],
-) -> BTreeSet<SequenceNumber> {
-    let has_gone_on = match survey.row(shard).and_then(|row| row.checkpoint.as_ref()) {
-        // No row says anything about these batches.
-        _ if survey.opened_at.is_none() || survey.recreated.is_some() => false,
-        Some(Checkpoint::At(sequence)) => records.iter().all(|it| it.sequence < *sequence),
+    record: &Record,
+    end: &SequenceNumber,
+) -> bool {
+    // The rows say nothing about the batches of a lost table or a deleted stream.
+    if survey.opened_at.is_none() || survey.recreated.is_some() {
+        return false;
+    }
+    match survey.row(shard).and_then(|row| row.checkpoint.as_ref()) {
+        Some(Checkpoint::At(checkpoint)) => {
+            checkpoint > end
+                || survey.finished_ahead(shard).is_some_and(|lanes| lanes.is_beyond(record, end))
+        }
+        // A shard that is no longer listed has closed long ago.
         _ => survey.is_finished(shard) || !survey.shards.contains_key(shard),
-    };
-    let parked = survey.parked_keys();
-    let is_parked =
-        |it: &Record| it.partition_key.as_deref().is_some_and(|key| parked.contains(key));
-    records
-        .iter()
-        .filter(|it| has_gone_on && !is_parked(it))
-        .map(|it| it.sequence.clone())
-        .collect()
+    }
 }
 
 /// The `unhandled` batches that begin with a record of `batch`, whose records have these `numbers`. The batches of other

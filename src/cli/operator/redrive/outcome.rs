@@ -55,6 +55,8 @@ pub(crate) struct BatchOutcome {
     /// Whether the batch stays stored for the next pass of the same command.
     pub(crate) is_postponed: bool,
     pub(crate) kept: Vec<Kept>,
+    /// The later batches that were deleted ahead of this one, because all their records are applied.
+    pub(crate) deleted_copies: Vec<Self>,
     /// Whether a user record has failed that is stored inside a whole aggregate, where the editor cannot show it.
     pub(super) has_failed_in_aggregate: bool,
     /// Whether the first record that is kept was stored as a whole aggregate, or inside one.
@@ -80,6 +82,7 @@ impl BatchOutcome {
             is_covered: false,
             is_postponed: false,
             kept: Vec::new(),
+            deleted_copies: Vec::new(),
             has_failed_in_aggregate: false,
             has_kept_aggregate: false,
             retried_after: None,

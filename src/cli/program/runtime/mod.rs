@@ -96,6 +96,6 @@ impl InvokedFunction for LocalFunction<'_> {
         let instance = instance.map_err(|error| error.at_stage(CallStage::Starting))?;
         let (reply, survivor) = instance.invoke(self.launcher, batch, event).await;
         lock(&self.pool.idle).extend(survivor);
-        reply.and_then(|reply| self.launcher.check_state(&reply).map(|()| reply))
+        reply
     }
 }

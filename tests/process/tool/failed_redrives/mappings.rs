@@ -93,7 +93,7 @@ async fn advice_for_a_renamed_handler_keeps_the_order() {
 
     let plan = incident.tool.ok(DRY_RUN).await;
     let unnamed = plan.lines().find_map(|row| row.strip_suffix(" -")?.split_whitespace().last());
-    incident.run(&format!("{APPLY} --skip 2 --skip {}", unnamed.expect(&plan)), 0).await;
+    incident.run(&format!("{APPLY} --yes --skip 2 --skip {}", unnamed.expect(&plan)), 0).await;
     incident.run(APPLY, 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3]);
 }
@@ -103,7 +103,7 @@ async fn advised_repair_of_parked_keys_takes_no_skipped_batch() {
     let incident = failures_of(&[Some("worker"), Some("billing")]).await;
     let parked = [("parked".to_owned(), AttributeValue::Ss(vec!["key".into()]))];
     incident.world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), parked.into()).await;
-    incident.run(&format!("{APPLY} --skip 2"), 0).await;
+    incident.run(&format!("{APPLY} --skip 2 --yes"), 0).await;
 
     let printed = incident.printed();
     let repair = printed.split('`').find(|part| part.starts_with("leasehold redrive"));
@@ -126,7 +126,7 @@ async fn refusal_of_unpark_advises_no_skip() {
 }
 
 #[tokio::test]
-async fn one_function_is_warned_of_unless_it_is_the_handler() {
+async fn one_function_needs_yes_unless_it_is_the_handler() {
     let incident = failures_of(&[]).await;
     for (function, handler, warns) in [
         (Some("billing"), "", true),
@@ -137,7 +137,13 @@ async fn one_function_is_warned_of_unless_it_is_the_handler() {
         (None, "-- cat", false),
     ] {
         give_up(&incident, 1, function).await;
-        incident.run(&format!("{APPLY} {handler}"), 0).await;
+        incident.run(&format!("{APPLY} {handler}"), if warns { 5 } else { 0 }).await;
+        if warns {
+            assert!(
+                incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty()
+            );
+            incident.run(&format!("{APPLY} --yes {handler}"), 0).await;
+        }
         assert_eq!(incident.printed().contains(WARNING), warns, "{}", incident.printed());
         assert!(incident.storage().documents.is_empty());
     }
@@ -174,7 +180,9 @@ async fn several_functions_are_refused_before_the_editor_opens() {
 #[tokio::test]
 async fn script_is_warned_once_before_the_editor_opens() {
     let incident = failures_of(&[Some("old-worker")]).await.editing_with("s/: 1$/: 10/");
-    incident.run(EDIT, 0).await;
+    incident.run(EDIT, 5).await;
+    assert!(!incident.printed().contains(EDITOR_OPENS), "{}", incident.printed());
+    incident.run(&format!("{EDIT} --yes"), 0).await;
     let printed = incident.printed();
     let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
     assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");

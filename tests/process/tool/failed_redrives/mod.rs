@@ -3,6 +3,7 @@
 //! A record's payload is its number, with a question mark if it is wrong. A table's item has its number as its id.
 
 mod causes;
+mod copies;
 mod destination;
 mod edits;
 mod exits;
@@ -16,6 +17,7 @@ mod overlaps;
 mod parked_keys;
 mod paused;
 mod programs;
+mod releases;
 mod replies;
 mod retries;
 mod signals;

@@ -16,7 +16,7 @@ async fn failure_in(function: Option<&str>) -> Incident {
 async fn warning_names_both_handlers() {
     let incident = failure_in(Some("billing:live")).await;
     incident.run(&format!("leasehold redrive {QUEUE} --export exported"), 0).await;
-    for options in [FILE, "--from exported", "--from exported --apply"] {
+    for options in [FILE, "--from exported", "--from exported --apply --yes"] {
         incident.run(&format!("leasehold redrive {options}"), 0).await;
         let printed = incident.printed();
         let both = format!("failed in {FUNCTION}:billing:live, but would go to lambda:worker");
@@ -28,7 +28,7 @@ async fn warning_names_both_handlers() {
 #[tokio::test]
 async fn warning_comes_once_before_the_editor_opens() {
     let incident = failure_in(Some("billing")).await.editing_with("s/: 1$/: 10/");
-    incident.run(&format!("leasehold redrive {FILE} --edit --apply"), 0).await;
+    incident.run(&format!("leasehold redrive {FILE} --edit --apply --yes"), 0).await;
     let printed = incident.printed();
     let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
     assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");

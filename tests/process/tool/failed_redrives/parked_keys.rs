@@ -26,16 +26,18 @@ async fn parked_in(shard: &str) -> Incident {
 }
 
 #[tokio::test]
-async fn selection_warns_once_and_a_script_goes_on() {
+async fn selection_warns_once_and_a_script_needs_yes() {
     for (shard, options) in [
         (SHARD, format!("{FILE} --skip 1")),
         (SHARD, format!("{QUEUE} --skip 1")),
         (SHARD, format!("{QUEUE} --skip 1 --keep-going")),
         (SHARD, format!("{BUCKET} --shard 1,2")),
-        (CHILD, format!("{BUCKET} --shard 1,2 --yes")),
+        (CHILD, format!("{BUCKET} --shard 1,2")),
     ] {
         let incident = parked_in(shard).await;
-        incident.run(&format!("{APPLY} {options}"), 0).await;
+        incident.run(&format!("{APPLY} {options}"), 5).await;
+        assert!(incident.applied().await.is_empty());
+        incident.run(&format!("{APPLY} {options} --yes"), 0).await;
         let printed = incident.printed();
         assert_eq!(printed.matches(WARNING).count(), 1, "{options}: {printed}");
         assert!(printed.contains("in that case, leave these options out"), "{printed}");
@@ -46,16 +48,54 @@ async fn selection_warns_once_and_a_script_goes_on() {
 #[tokio::test]
 async fn warning_comes_before_the_editor_opens() {
     let incident = parked_in(SHARD).await.editing_with("s/: 3$/: 30/");
-    incident.run(&format!("{APPLY} {FILE} --skip 1 --edit"), 0).await;
+    incident.run(&format!("{APPLY} {FILE} --skip 1 --edit --yes"), 0).await;
     let printed = incident.printed();
     let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
     assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");
 }
 
 #[tokio::test]
+async fn export_or_edit_of_a_part_asks() {
+    for (command, part) in [("--export copy", "--shard 1"), ("--from skipped --edit", "--skip 1")] {
+        let incident = parked_in(SHARD).await.editing_with("s/: 3$/: 30/");
+        let files = || std::fs::read_dir(&incident.folder).unwrap().count();
+        incident.run(&format!("leasehold redrive {command} {part}"), 5).await;
+        assert!(incident.printed().contains(WARNING), "{}", incident.printed());
+        assert_eq!(files(), 1, "only the file of the batches");
+
+        incident.run(&format!("leasehold redrive {command}"), 0).await;
+        let is_edit = command.contains("--edit");
+        let file = if is_edit { "edited-*" } else { "copy" };
+        incident.run(&format!("{APPLY} --from {file}"), 0).await;
+        assert_eq!(incident.applied().await, [2, if is_edit { 30 } else { 3 }]);
+    }
+}
+
+#[tokio::test]
+async fn unknown_shard_is_refused_and_an_expired_one_is_not() {
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1], &[]));
+    incident.store(&incident.batch(5, &[2], &[]));
+    let row = [("checkpoint".to_owned(), AttributeValue::S("SHARD_END".into()))];
+    incident
+        .world
+        .dynamo
+        .put_row(TABLE, &format!("{STREAM}:shardId-000000000006"), row.into())
+        .await;
+    for options in ["--apply", "--export copy", QUEUE, FILE] {
+        let error = incident.run(&format!("leasehold redrive --shard 0,7 {options}"), 3).await;
+        assert!(error.contains("has no shard shardId-000000000007"), "{error}");
+    }
+    assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
+
+    incident.run(&format!("{APPLY} --shard 0,5,6"), 0).await;
+    assert_eq!(incident.applied().await, [1, 2]);
+}
+
+#[tokio::test]
 async fn whole_redrive_or_dry_run_gives_no_warning() {
     let incident = parked_in(SHARD).await;
-    for options in ["--shard 1", "--shard 1 --export copy", "--apply --keep-going"] {
+    for options in ["--shard 1", "--export copy", "--apply --keep-going"] {
         incident.run(&format!("leasehold redrive {options}"), 0).await;
         assert!(!incident.printed().contains(WARNING), "{options}: {}", incident.printed());
     }

@@ -89,3 +89,30 @@ async fn only_real_writes_need_transactions() {
         assert_eq!(error.contains("this command cannot commit"), code == 1, "{error}");
     }
 }
+
+/// §reply-not-dropped
+#[tokio::test]
+async fn state_fails_its_batch_only_with_windows() {
+    let state = json!({ "state": { "count": 2 } });
+    let printing =
+        |reply: &Value| format!("{APPLY} -- sh -c 'cat >>calls; echo log; echo \"$0\"' '{reply}'");
+    let function = format!("{APPLY} --handler lambda:other");
+    let windowed = replying(state.clone()).await.with("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", "60");
+    for line in [printing(&state), function.clone()] {
+        let error = windowed.run(&line, 1).await;
+        assert!(error.contains("returned a state, but a redrive has no window"), "{error}");
+        assert_eq!(windowed.storage().documents.len(), 1);
+    }
+
+    // A handler that stores the records itself returns an empty state, or none.
+    windowed
+        .run(&printing(&json!({ "state": {} })).replace(APPLY, &format!("{APPLY} {FILE}")), 0)
+        .await;
+    windowed.end_faults();
+    windowed.run(&function, 0).await;
+    assert_eq!(windowed.applied().await, [1, 2]);
+
+    for line in [printing(&state), function] {
+        replying(state.clone()).await.run(&line, 0).await;
+    }
+}

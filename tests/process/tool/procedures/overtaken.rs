@@ -1,5 +1,6 @@
-//! The order of *Replay*'s steps, while an overtaken record awaits a redrive.
+//! An overtaken record that awaits a redrive: the redrive's refusal, and the order of *Replay*'s steps.
 
+use leasehold_testkit::terminal;
 use serde_json::json;
 
 use super::history::{History, Objection};
@@ -7,7 +8,7 @@ use super::operator::{EXPIRED, follow};
 use super::page::Section;
 use super::parked::assert_has;
 use super::site::Site;
-use crate::moto_destinations::queue;
+use crate::moto_destinations::{bucket, queue};
 use crate::processes::secs;
 
 /// `a=1` is given up, and `a=2` overtakes it.
@@ -74,4 +75,65 @@ async fn sequence_numbers_outlast_the_redrive() {
     site.tick().await;
     assert_eq!(site.handled().copy, site.written().copy);
     assert_eq!(site.handled().totals["b"], 2, "the handler must accept the replayed record");
+}
+
+/// `a=1` and `b=1` were overtaken before parking was turned on, so the redrive refuses them.
+async fn refused(arn: &str, line: &str) -> Site {
+    let mut site = Site::start().await;
+    site.go_to_production(arn);
+    super::redrives::give_up_old_values(&mut site).await;
+    site.set("LEASEHOLD_PARK_FAILING_KEYS", true);
+
+    site.scripted(line, 5).await;
+    let typed = site.type_in(line, terminal::agree).await;
+    assert!(typed.code == Some(5) && typed.questions().is_empty(), "{typed:?}");
+    assert_has(&typed.screen, &["has a key that is not parked", "follow \"Overtaken records\""]);
+    assert_eq!(site.handled().copy, site.written().copy);
+    site
+}
+
+async fn refused_records_are_replayed() {
+    let site = refused(&queue("refused-and-replayed").await.arn, "redrive --apply").await;
+    site.rewind().await;
+    site.tick().await;
+    site.assert_replayed();
+}
+
+async fn refused_records_are_dropped() {
+    let mut site =
+        refused(&bucket("refused-and-dropped").await.arn, "redrive --apply --unpark").await;
+    site.edit_with("/^[0-9]*:/d");
+    assert_has(&site.notices("redrive --edit --apply").await, &["DROPS 2 records"]);
+    site.add_to_total("a");
+    site.add_to_total("b");
+    site.scripted("redrive --apply --unpark", 0).await;
+    site.assert_right();
+}
+
+/// §redrive-not-overtaken
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn redrive_with_parking_stops_before_an_overtaken_record() {
+    tokio::join!(Box::pin(refused_records_are_replayed()), Box::pin(refused_records_are_dropped()));
+}
+
+/// `skip` parks no key. Its batch takes several messages, so the checkpoint is beyond all but the last of them.
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn paused_skip_is_redriven_without_a_stop() {
+    let mut site = Site::start().await;
+    site.reject(|change| change["value"] == 1);
+    for value in 1..=3 {
+        site.write(json!({ "key": "a", "value": value, "note": "x".repeat(100_000) })).await;
+    }
+    site.tick_until_blocked(&[]).await;
+    site.reject(|_| false);
+    let queue = queue("skipped-with-parking").await;
+    site.go_to_production(&queue.arn);
+    site.set("LEASEHOLD_PARK_FAILING_KEYS", true);
+
+    site.scripted("pause --wait", 0).await;
+    site.scripted("skip 0", 0).await;
+    assert_has(&site.scripted("redrive --apply", 0).await[1], &["deleted 3 batches"]);
+    site.assert_right();
 }

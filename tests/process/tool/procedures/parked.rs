@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::page::Section;
 use super::site::Site;
 use crate::moto_destinations::{bucket, queue};
+use crate::processes::TABLE;
 
 const UNPARK: &str = "redrive --apply --unpark";
 
@@ -135,7 +136,7 @@ async fn keep_going_does_not_reorder_a_fifo_queue() {
     site.assert_right();
 }
 
-async fn standard_queue_is_edited_and_released_by_hand() {
+async fn standard_queue_is_edited_and_moved() {
     let queue = queue("edited").await;
     let mut site = parking_in(&queue.arn).await;
     site.write(json!({ "key": "a", "value": 1, "bad": true })).await;
@@ -149,18 +150,58 @@ async fn standard_queue_is_edited_and_released_by_hand() {
 
     site.write(json!({ "key": "a", "value": 2 })).await;
     site.tick().await;
-    assert_has(&site.notices("parked --release a").await, &["not paused", "OVERTAKE"]);
     let notices = site.notices("redrive --apply --handler jsonl:old").await;
     assert_has(&notices, &[r#"1 record moved to "old", unhandled"#]);
+}
+
+/// A script follows each refusal, and needs no `--yes`.
+async fn key_is_released_only_after_its_redrive(arn: String) {
+    let mut site = after_a_bad_release(&arn).await;
+    let release = "parked --release a";
+    assert_has(&site.scripted(release, 5).await[1], &["OVERTAKE", "`leasehold pause --wait`"]);
+    site.scripted("pause --wait", 0).await;
+    assert_has(&site.scripted(release, 5).await[1], &["wait in", "redrive first"]);
+    for line in ["redrive --apply", release, "parked --release b", "resume"] {
+        site.scripted(line, 0).await;
+    }
+    assert_repaired(&mut site).await;
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn release_waits_for_the_pause_and_the_redrive() {
+    tokio::join!(
+        Box::pin(key_is_released_only_after_its_redrive(queue("released").await.arn)),
+        Box::pin(key_is_released_only_after_its_redrive(queue("released.fifo").await.arn))
+    );
+}
+
+/// As after a restore of the lease table under a new name.
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn unpark_waits_for_the_batches_of_the_old_table() {
+    let mut site = after_a_bad_release(&bucket("renamed-table").await.arn).await;
+    let dynamo = &site.world.dynamo;
+    dynamo.create_lease_table("renamed").await;
+    dynamo.put_items("renamed", &dynamo.items(TABLE).await).await;
+    site.set("LEASEHOLD_TABLE", "renamed");
+    site.write(json!({ "key": "a", "value": 3 })).await;
+    site.tick().await;
+
+    let [_, error] = site.run(&format!("--table renamed {UNPARK} --yes"), 5).await;
+    assert!(site.handled().totals.is_empty());
+    let help = error.lines().find(|line| line.contains("older table")).expect(&error);
+    let advised = help.split('`').nth(1).unwrap();
+    assert_has(advised, &[&format!("redrive --table {TABLE} --apply")]);
+    site.scripted(advised.trim_start_matches("leasehold "), 0).await;
+    site.scripted(UNPARK, 0).await;
+    assert_repaired(&mut site).await;
 }
 
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
 async fn commands_without_unpark_keep_the_order_or_warn() {
-    tokio::join!(
-        keep_going_does_not_reorder_a_fifo_queue(),
-        standard_queue_is_edited_and_released_by_hand()
-    );
+    tokio::join!(keep_going_does_not_reorder_a_fifo_queue(), standard_queue_is_edited_and_moved());
 }
 
 #[tokio::test]

@@ -1,0 +1,102 @@
+//! The releases of parked keys that would overtake stored records, and those that would not (§release-after-redrive,
+//! §unpark-after-redrive).
+
+use aws_sdk_dynamodb::types::AttributeValue;
+
+use super::mappings::FUNCTION;
+use super::*;
+
+const ROW: &str = "orders:shardId-000000000000";
+
+/// The stream is paused, with the parked keys `key` and `idle`.
+async fn paused() -> Incident {
+    let incident = Incident::start(1).await;
+    let parked = AttributeValue::Ss(vec!["key".into(), "idle".into()]);
+    incident.world.dynamo.put_row(TABLE, ROW, [("parked".to_owned(), parked)].into()).await;
+    incident.tool.ok("pause").await;
+    incident
+}
+
+async fn is_parked(incident: &Incident, key: &str) -> bool {
+    let row = incident.world.dynamo.row(TABLE, ROW).await.unwrap();
+    row.get("parked").is_some_and(|keys| keys.as_ss().unwrap().iter().any(|it| it == key))
+}
+
+fn store_in_old_table(incident: &Incident, function: Option<&str>) {
+    let function = function.map(|name| format!("{FUNCTION}:{name}").into());
+    incident.store(&FailedBatch {
+        function,
+        table: Some("old".into()),
+        ..incident.batch(0, &[1], &[])
+    });
+}
+
+#[tokio::test]
+async fn release_asks_only_about_its_own_key_and_hides_no_message() {
+    for from in [QUEUE, BUCKET] {
+        let incident =
+            paused().await.with("LEASEHOLD_ON_FAILURE", from.trim_start_matches("--from "));
+        incident.store(&incident.batch(0, &[1], &[]));
+        incident.tool.ok("parked --release idle").await;
+
+        let typed = incident.tool.declining("parked --release key").await;
+        assert!(typed.screen.contains("records of this key wait in arn:"), "{typed:?}");
+        assert!(is_parked(&incident, "key").await && incident.storage().hidden.is_empty());
+
+        incident.tool.ok("parked --release key --yes").await;
+        assert!(!is_parked(&incident, "key").await);
+    }
+}
+
+#[tokio::test]
+async fn release_asks_if_it_cannot_rule_waiting_records_out() {
+    let incident = paused().await;
+    let release = "parked --release key";
+    incident.storage().fault = Some(("List", "AccessDenied"));
+    incident.tool.fails(release, 5, "s3:ListBucket").await;
+    incident.end_faults();
+
+    let mut unknown = incident.tool.clone();
+    unknown.0.retain(|(name, _)| name != "LEASEHOLD_ON_FAILURE");
+    unknown.fails(release, 5, "cannot see whether records of this key wait").await;
+
+    store_in_old_table(&incident, Some("worker"));
+    incident.tool.fails(release, 5, "under the lease table old").await;
+    incident.storage().documents.clear();
+
+    let free = incident.world.dynamo.row(TABLE, ROW).await.unwrap();
+    let mut held = free.clone();
+    held.insert("lease_owner".into(), AttributeValue::S("slow".into()));
+    let expiry = crate::processes::now_ms() + 600_000;
+    held.insert("lease_expiry".into(), AttributeValue::N(expiry.to_string()));
+    incident.world.dynamo.put_row(TABLE, ROW, held).await;
+    incident.tool.fails(release, 5, "a run has not stopped yet").await;
+    assert!(is_parked(&incident, "key").await);
+
+    incident.world.dynamo.put_row(TABLE, ROW, free).await;
+    incident.tool.ok(release).await;
+    assert!(!is_parked(&incident, "key").await);
+}
+
+#[tokio::test]
+async fn unpark_passes_another_stacks_batches() {
+    let incident = paused().await;
+    store_in_old_table(&incident, Some("billing"));
+    store_in_old_table(&incident, None);
+    incident.run("leasehold redrive --apply --unpark", 0).await;
+    assert!(!is_parked(&incident, "key").await);
+    assert_eq!(incident.storage().documents.len(), 2);
+}
+
+/// A Rust handler's batches name no function.
+#[tokio::test]
+async fn unpark_to_a_program_leaves_an_unnamed_handlers_batches_only_with_yes() {
+    let incident = paused().await.with("LEASEHOLD_HANDLER", "count");
+    store_in_old_table(&incident, None);
+    let error = incident.run("leasehold redrive --apply --unpark -- cat", 5).await;
+    assert_eq!(advised(&error, "older table"), "leasehold redrive --table old --apply -- cat");
+    assert!(is_parked(&incident, "key").await);
+
+    incident.run("leasehold redrive --apply --unpark --yes -- cat", 0).await;
+    assert!(!is_parked(&incident, "key").await);
+}
