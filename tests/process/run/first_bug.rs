@@ -79,7 +79,7 @@ async fn a_transactional_trial_commits_nothing_unasked() {
     let [_, error] = laptop.start("redrive --from failed --apply", "exit 2").ends(2).await;
     assert!(error.contains("--table"), "{error}");
     let line = format!("redrive --table {TABLE} --from failed --apply");
-    let [_, error] = laptop.start(&line, "exit 2").ends(1).await;
+    let [_, error] = laptop.start(&line, "exit 2").ends(5).await;
     assert!(error.contains("COMMITS their writes"), "{error}");
 }
 

@@ -53,7 +53,7 @@ async fn given_up_records_go_to_a_file_that_redrive_reads() {
 
         let deployed =
             laptop.tool(&format!("--function reader redrive {redrive} --from {file} --apply"));
-        let [_, warning] = Running::start(deployed).ends(1).await;
+        let [_, warning] = Running::start(deployed).ends(5).await;
         assert!(warning.contains("SENDS them to the deployed function orders"), "{warning}");
 
         let line = format!(

@@ -10,6 +10,7 @@ use crate::cli::operator::redrive::{
 };
 use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, ToolError};
+use crate::cli::output::hint::quoted;
 use crate::cli::output::text::{confirm, is_confirmed, warn, with_progress};
 use crate::cli::overwrites;
 use crate::cli::session::Session;
@@ -34,7 +35,9 @@ pub(in crate::cli) async fn confirm_release(
     } else if !is_confirmed()
         && let Some(finding) = find_waiting(session, survey, key).await?
     {
-        warn(format!("{finding}, and the key's new records would OVERTAKE them: redrive first"));
+        warn(format!(
+            "the key's new records would OVERTAKE any that await a redrive, and {finding}"
+        ));
     } else {
         return Ok(());
     }
@@ -42,7 +45,7 @@ pub(in crate::cli) async fn confirm_release(
     confirm(&format!("Release {key:?} anyway?"))
 }
 
-/// Says where records of `key` may wait, if anywhere.
+/// Returns the end of a warning, unless no record of `key` can be waiting.
 async fn find_waiting(
     session: &Session,
     survey: &Survey,
@@ -57,7 +60,7 @@ async fn find_waiting(
         }
         None => {
             return Ok(Some(format!(
-                "without --function or {ON_FAILURE}, the tool cannot see whether records of this key wait"
+                "the tool cannot look for those without --function or {ON_FAILURE}"
             )));
         }
     };
@@ -74,8 +77,7 @@ async fn find_waiting(
     if stop.is_cancelled() {
         return Err(ToolError::interrupted());
     }
-    Ok(found
-        .unwrap_or_else(|error| Some(format!("records of this key may wait in {from} ({error})"))))
+    Ok(found.unwrap_or_else(|error| Some(format!("the search for those failed: {error}"))))
 }
 
 /// Gives all messages back, because a question that is left open would hide them.
@@ -100,12 +102,12 @@ async fn search(
 
     let list = &redrive.list;
     Ok(if !list.batches.is_empty() {
-        Some(format!("records of this key wait in {from}"))
+        Some(format!("some wait in {from}: redrive first"))
     } else if held_back > 0 || list.shortfall.is_some() {
-        Some(format!("records of this key may be among the unseen messages of {from}"))
+        Some(format!("some may be among the unseen messages of {from}: redrive first"))
     } else {
         renamed::find(session, survey, list).map(|table| {
-            format!("records of this key may wait in {from} under the lease table {}", table.name)
+            format!("some may wait in {from}: first redrive with --table {}", quoted(table.name))
         })
     })
 }

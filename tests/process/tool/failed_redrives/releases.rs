@@ -22,6 +22,11 @@ async fn is_parked(incident: &Incident, key: &str) -> bool {
     row.get("parked").is_some_and(|keys| keys.as_ss().unwrap().iter().any(|it| it == key))
 }
 
+async fn assert_release_asks(tool: &Tool, reason: &str) {
+    let [_, notices] = tool.run("parked --release key", 5).await;
+    assert!(notices.contains(reason) && notices.contains("--yes"), "{notices}");
+}
+
 fn store_in_old_table(incident: &Incident, function: Option<&str>) {
     let function = function.map(|name| format!("{FUNCTION}:{name}").into());
     incident.store(&FailedBatch {
@@ -40,7 +45,7 @@ async fn release_asks_only_about_its_own_key_and_hides_no_message() {
         incident.tool.ok("parked --release idle").await;
 
         let typed = incident.tool.declining("parked --release key").await;
-        assert!(typed.screen.contains("records of this key wait in arn:"), "{typed:?}");
+        assert!(typed.screen.contains("some wait in arn:"), "{typed:?}");
         assert!(is_parked(&incident, "key").await && incident.storage().hidden.is_empty());
 
         incident.tool.ok("parked --release key --yes").await;
@@ -51,17 +56,16 @@ async fn release_asks_only_about_its_own_key_and_hides_no_message() {
 #[tokio::test]
 async fn release_asks_if_it_cannot_rule_waiting_records_out() {
     let incident = paused().await;
-    let release = "parked --release key";
     incident.storage().fault = Some(("List", "AccessDenied"));
-    incident.tool.fails(release, 5, "s3:ListBucket").await;
+    assert_release_asks(&incident.tool, "s3:ListBucket").await;
     incident.end_faults();
 
     let mut unknown = incident.tool.clone();
     unknown.0.retain(|(name, _)| name != "LEASEHOLD_ON_FAILURE");
-    unknown.fails(release, 5, "cannot see whether records of this key wait").await;
+    assert_release_asks(&unknown, "cannot look for those without --function").await;
 
     store_in_old_table(&incident, Some("worker"));
-    incident.tool.fails(release, 5, "under the lease table old").await;
+    assert_release_asks(&incident.tool, "first redrive with --table old").await;
     incident.storage().documents.clear();
 
     let free = incident.world.dynamo.row(TABLE, ROW).await.unwrap();
@@ -70,11 +74,11 @@ async fn release_asks_if_it_cannot_rule_waiting_records_out() {
     let expiry = crate::processes::now_ms() + 600_000;
     held.insert("lease_expiry".into(), AttributeValue::N(expiry.to_string()));
     incident.world.dynamo.put_row(TABLE, ROW, held).await;
-    incident.tool.fails(release, 5, "a run has not stopped yet").await;
+    assert_release_asks(&incident.tool, "a run has not stopped yet").await;
     assert!(is_parked(&incident, "key").await);
 
     incident.world.dynamo.put_row(TABLE, ROW, free).await;
-    incident.tool.ok(release).await;
+    incident.tool.ok("parked --release key").await;
     assert!(!is_parked(&incident, "key").await);
 }
 
