@@ -142,17 +142,19 @@ impl FinalCalls<'_> {
         shard.lease.watermark().forget_lack_of_time();
         keeper.advance(&shard.lease, WindowProgress::after_final_call(&window), || {});
         self.blockage.note_progress(self.lane);
+        let mut stored = Ok(());
         if window.is_terminated_early() {
             tracing::warn!(
                 event = "window_terminated_early", start = %window.start(), bytes = window.state_json().len(),
                 "a window ended early because its state exceeded 1 MiB; keep less state, or shorten \
                  LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS"
             );
-            // A replay in other batches would end the window at another record, and never replace the next result.
-            self.lane.flush().await?;
+            // No call may follow before this end is stored. A replay in other batches would end the window at another
+            // record, so the next result would get another key and count twice. After a stop, the release stores it.
+            stored = self.lane.unless_stopped(shard.lease.flush()).await;
         }
         self.attempts.free_slot(self.lane, slot).await;
-        Ok(())
+        stored
     }
 
     /// Adds the final call's failure to the lane's `end`. A slow call may fail only once in each run, and has no stored

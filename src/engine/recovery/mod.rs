@@ -15,9 +15,9 @@
 //!
 //! A tumbling window's final call has a count of its own, with the same effects. It is never given up.
 //!
-//! The row counts only the calls of the records after its checkpoint. A lane may crash far beyond those, so after a
-//! [second crash](RecentCrashes), recovery goes on until it has passed every lane's position. A first crash is rarely a
-//! record's fault, so lanes only count it, and all go on at once.
+//! Recovery uses one lane, and a first crash is rarely a record's fault. So a row that stores its lanes' positions only
+//! [counts](RecentCrashes) that crash, and all lanes go on. Recovery starts after the second. It goes on until it has
+//! passed every lane's position, since a lane may crash far beyond the checkpoint.
 
 pub(super) mod isolation;
 
@@ -57,25 +57,33 @@ pub(super) fn crash_delay(crashes: u32, spare: Option<Duration>) -> Option<Durat
 /// The crashes in close succession of a shard's owners, which are stored with its lanes' positions.
 #[derive(Debug, Default)]
 pub(super) struct RecentCrashes {
-    /// Set after the second one, until recovery has passed the inherited positions or is blocked. Extending it after every
-    /// crash would idle the other lanes for as long as the slowest needs to catch up.
+    /// Set after the second one, until recovery has passed the inherited positions or is blocked.
     pub(super) is_extended: bool,
-    /// When this owner was last in recovery, or went on without it after a crash.
+    /// When this owner was last in recovery, or began to work without it after a first crash.
     pub(super) recovering_at: Option<Instant>,
+    /// Whether the last owner has crashed, or has stored a recent crash.
+    follows_crash: bool,
 }
 
 impl RecentCrashes {
     /// Continues from the `stored` count, after a lease that may have expired.
     pub(super) fn after(stored: u32, had_expired: bool) -> Self {
-        let is_extended = stored.saturating_add(had_expired.into()) >= 2;
-        Self { is_extended, recovering_at: had_expired.then(Instant::now) }
+        let crashes = stored.saturating_add(had_expired.into());
+        Self {
+            is_extended: crashes >= 2,
+            recovering_at: had_expired.then(Instant::now),
+            follows_crash: crashes > 0,
+        }
     }
 
-    /// A crash stays recent until the checkpoint `has_moved`, because the culprit's call may take long to crash.
+    /// The count for the row. A crash stays recent at least until the checkpoint `has_moved` under this lease.
+    /// Otherwise each crash would be a first one if the culprit's call takes long to crash, or a hand-over precedes it.
     pub(super) fn to_store(&self, has_moved: bool) -> u32 {
-        let is_recent =
-            self.recovering_at.is_some_and(|at| at.elapsed() < SECOND_CRASH || !has_moved);
-        if self.is_extended { 2 } else { is_recent.into() }
+        if self.is_extended {
+            return 2;
+        }
+        let was_just_recovering = self.recovering_at.is_some_and(|at| at.elapsed() < SECOND_CRASH);
+        (was_just_recovering || (self.follows_crash && !has_moved)).into()
     }
 }
 
@@ -100,7 +108,7 @@ pub(super) struct CrashTracker {
 
 impl CrashTracker {
     /// Starts recovery if the previous owner may have crashed: its lease `had_expired`, or the row counts a crash.
-    /// `grouping` is that of the first batch, if recovery starts. A row that `stores_positions` counts recent crashes.
+    /// A row that `stores_positions` needs a second crash. `grouping` is that of the first batch, if recovery starts.
     pub(super) fn start(
         shard: &HeldShard,
         taken: &Taken,
@@ -117,7 +125,11 @@ impl CrashTracker {
 
         let context = &shard.context;
         let policy = shard.crash_policy(grouping);
-        if stores_positions && !is_extended && !policy.may_have_crashed(stored) {
+        // An earlier search continues. A batch with failed attempts was not halved by one, even if it is small.
+        let is_searching =
+            stored.unended > 0 || (stored.tries == 0 && policy.may_have_halved(stored));
+        if stores_positions && !is_extended && !is_searching {
+            // The crash is recent from now, since the wait for the last owner's calls may have taken minutes.
             lock(&shard.crashes).recovering_at = Some(Instant::now());
             return None;
         }

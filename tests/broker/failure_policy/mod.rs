@@ -6,12 +6,14 @@ mod crashes;
 mod cut_off;
 mod expired;
 mod filters;
+mod first_crash;
 mod given_up;
 mod invalid;
 mod lanes;
 mod new_settings;
 mod parked;
 mod parking_limit;
+mod parking_order;
 mod partial_batches;
 mod rejections;
 mod shared_state;
@@ -115,7 +117,7 @@ async fn killed_after(broker: Broker, time: Duration) {
 }
 
 /// Starts runs until something is given up. Each crashes on reaching the record `fatal`. `takes`
-/// is a call's duration before and after that point. Panics after `most` crashes.
+/// is a call's duration before and after that point. Returns the crashes, and panics after `most`.
 async fn crash_until_given_up(
     scene: &Scene,
     (letters, subscription): (&Letters, &Subscription),
@@ -123,7 +125,7 @@ async fn crash_until_given_up(
     takes: [Duration; 2],
     run: impl Fn() -> Run,
     most: u32,
-) {
+) -> u32 {
     let (mut deaths, mut survived) = (0, 0);
     while letters.put.lock().unwrap().is_empty() {
         let dead = Arc::new(tokio::sync::Notify::new());
@@ -150,6 +152,7 @@ async fn crash_until_given_up(
         assert!(deaths < most, "{deaths} crashes on {fatal}");
         assert!(survived < 100, "{fatal} neither kills a run nor is given up");
     }
+    deaths
 }
 
 /// The text and reason of each received record, in order.

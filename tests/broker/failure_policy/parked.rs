@@ -206,13 +206,12 @@ async fn release_unblocks_a_discarding_run() {
     assert_eq!(handled, ["13", "14", "15", "16"]);
 }
 
-/// A key is parked only once its record is written. Otherwise the next run would report that record
-/// as `KeyParked`.
+/// The key is parked before its record is written. The next run knows the reason only if the row has the attempts.
 #[seeded::test]
-async fn delayed_destination_write_keeps_its_original_reason() {
+async fn delayed_destination_write_keeps_the_keys_order() {
     for lanes in [1, 2] {
         for (is_too_large, reason) in
-            [(true, GivenUp::RecordTooLarge), (false, GivenUp::RetryAttemptsExhausted)]
+            [(true, GivenUp::KeyParked), (false, GivenUp::RetryAttemptsExhausted)]
         {
             let scene = Scene::new(1);
             let shard = scene.shard(0);
@@ -242,18 +241,14 @@ async fn delayed_destination_write_keeps_its_original_reason() {
             };
             letters.fail(Some(DestinationErrorKind::Unavailable));
             broker().run(Run::lasting(secs(20))).await.unwrap_err();
-            assert_eq!(
-                scene.table.row(&shard).await.parked,
-                None,
-                "the key is not parked before the write"
-            );
+            assert_eq!(scene.table.row(&shard).await.parked, Some(["a".to_owned()].into()));
             letters.fail(None);
             broker().run(scene.once()).await.unwrap();
             let mut received = letters_in_order(&letters);
             received.dedup();
             let expected = [("bad".to_owned(), reason), ("later".to_owned(), GivenUp::KeyParked)];
             assert_eq!(received, expected, "{lanes} lanes");
-            assert!(letters.texts()[0].1 > 0, "its attempts are reported");
+            assert_eq!(letters.texts()[0].1, if is_too_large { 0 } else { 2 }, "its attempts");
             let mut good = scene.notes.sorted();
             good.dedup();
             assert_eq!(good, ["good"]);
@@ -262,10 +257,10 @@ async fn delayed_destination_write_keeps_its_original_reason() {
     }
 }
 
-/// With lanes, the row identifies only the failed batch's first record. The others must not be
-/// treated as later records of parked keys.
+/// With lanes, the row's attempts name only the failed batch's first record. The others may have reached the destination
+/// too, so they must not be handled.
 #[seeded::test]
-async fn rest_of_a_failed_lane_batch_is_not_parked() {
+async fn rest_of_a_failed_lane_batch_stays_parked() {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
     let letters = Letters::default();
@@ -284,8 +279,13 @@ async fn rest_of_a_failed_lane_batch_is_not_parked() {
     broker(&["a"]).run(Run::lasting(secs(10))).await.unwrap_err();
     letters.fail(None);
     broker(&[]).run(scene.once()).await.unwrap();
-    let expected = [("a".to_owned(), GivenUp::RetryAttemptsExhausted)];
-    assert_eq!(letters_in_order(&letters), expected);
+    let received = letters_in_order(&letters);
+    assert_eq!(received[0], ("a".to_owned(), GivenUp::RetryAttemptsExhausted));
+    assert!(received.len() > 1 && received[1..].iter().all(|it| it.1 == GivenUp::KeyParked));
+    let keys = received.into_iter().map(|(key, _)| key).collect();
+    let parked = scene.table.row(&shard).await.parked.unwrap();
+    assert_eq!(parked, keys);
+    assert!(scene.notes.all().iter().all(|key| !parked.contains(key)));
 }
 
 /// Parked and unparked records have different keys, so their relative order does not matter.
