@@ -14,6 +14,7 @@ mod haproxy;
 mod history;
 mod invalid_rows;
 mod invoke;
+mod left_calls;
 mod login;
 mod logs;
 mod mfa;

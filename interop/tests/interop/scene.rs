@@ -13,7 +13,7 @@ use leasehold_testkit::World;
 use leasehold_testkit::audit::Audit;
 use leasehold_testkit::client;
 use leasehold_testkit::deliveries::{Delivery, Log};
-use leasehold_testkit::function::Function;
+use leasehold_testkit::function::{Builder, Function};
 use leasehold_testkit::producer::{Amount, Producer, Put};
 use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::wait::PATIENCE;
@@ -72,17 +72,17 @@ impl Scene {
 
     /// Starts the function's process without invoking it.
     pub async fn function(&self) -> Function {
+        self.function_builder().spawn().await
+    }
+
+    pub fn function_builder(&self) -> Builder {
         let binary = std::env::var_os("SHARD_PROCESSOR");
         let binary = binary.expect(
             "SHARD_PROCESSOR names the function's binary: `make interop` builds it and sets that",
         );
         let function = self.world.function(binary, STREAM, TABLE);
         let handler = format!("jsonl:{}", self.output().display());
-        function
-            .env("LEASEHOLD_HANDLER", handler)
-            .env("LEASEHOLD_START_AT", "trim_horizon")
-            .spawn()
-            .await
+        function.env("LEASEHOLD_HANDLER", handler).env("LEASEHOLD_START_AT", "trim_horizon")
     }
 
     /// Starts the peer's process. It bypasses the proxies, so a test can inject faults into only the function's calls.
