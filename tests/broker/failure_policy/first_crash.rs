@@ -1,7 +1,5 @@
 //! Lanes only count a first crash, and search for a culprit from the second (§counted-ahead).
 
-use std::collections::BTreeSet;
-
 use leasehold::lease::Value;
 
 use super::*;
@@ -86,38 +84,59 @@ async fn crash_stays_recent_across_hand_overs_until_the_checkpoint_moves() {
     assert_eq!(stored_crashes(&scene).await, None);
 }
 
-/// The record `fatal` crashes each process, `delay` seconds into its call. Returns the crashes until it is given up,
-/// and all records that are.
-async fn search(
-    (lanes, batch_size): (usize, usize),
-    fatal: &'static str,
-    delay: u64,
-) -> (u32, BTreeSet<String>) {
-    let scene = backlog(400).await;
+/// Where the record that crashes each process lies.
+#[derive(Clone, Copy, Debug)]
+enum Culprit {
+    Next,
+    Later,
+    /// Every second record has one key, whose lane holds the checkpoint back for minutes.
+    InFasterLane,
+}
+
+/// Returns the crashes until the `culprit`, and only it, is given up. Its call crashes after `delay` seconds.
+async fn search(lanes: usize, batch_size: usize, culprit: Culprit, delay: u64) -> u32 {
+    let scene = Scene::new(1);
+    for n in 1..=240 {
+        let is_hot = matches!(culprit, Culprit::InFasterLane) && n % 2 == 0;
+        let key = if is_hot { "hot".to_owned() } else { n.to_string() };
+        scene.stream.put(&scene.shard(0), &key, n.to_string()).unwrap();
+    }
+    scene.table.import(&scene.shard(0), "1").await;
+    let (fatal, call) = match culprit {
+        Culprit::Next => ("2", Duration::from_millis(100)),
+        Culprit::Later => ("47", Duration::from_millis(100)),
+        Culprit::InFasterLane => ("233", secs(2) * batch_size as u32),
+    };
+
     let letters = Letters::default();
     let subscription = with_lanes(subscription(&letters), lanes)
         .batch_size(batch_size)
         .bisect_batch_on_error(batch_size > 1)
         .maximum_retry_attempts(0);
     let run = || Run::lasting(secs(900)).stop_when_caught_up(true);
-    let takes = [secs(delay), Duration::from_millis(100)];
-    let crashes =
-        crash_until_given_up(&scene, (&letters, &subscription), fatal, takes, run, 40).await;
-    (crashes, letters_in_order(&letters).into_iter().map(|(text, _)| text).collect())
+    let given = (&letters, &subscription);
+    let crashes = crash_until_given_up(&scene, given, fatal, [secs(delay), call], run, 40).await;
+    assert_eq!(letters_in_order(&letters), [(fatal.to_owned(), GivenUp::RetryAttemptsExhausted)]);
+    crashes
 }
 
 /// The bounds are those under "Exceptions" in the rules.
 #[seeded::test]
 async fn culprit_is_given_up_alone_within_the_stated_crashes() {
     for (batch_size, halvings) in [(1, 0), (8, 3)] {
-        for fatal in ["2", "47", "333"] {
-            for (lanes, delay, added) in [(1, 0, 0), (10, 0, 1), (10, 5, 1), (10, 70, 2)] {
-                let (crashes, given_up) = search((lanes, batch_size), fatal, delay).await;
-                let case = format!("{lanes} x {batch_size}, record {fatal}, {delay} s: {crashes}");
-                println!("{case}");
-                assert_eq!(given_up, [fatal.to_owned()].into(), "{case}");
-                assert!((3..=8 + 2 * halvings + added).contains(&crashes), "{case}");
-            }
+        for (lanes, culprit, delay, bounds) in [
+            (1, Culprit::Next, 0, 3..=8),
+            (1, Culprit::Later, 0, 3..=8),
+            (10, Culprit::Next, 0, 4..=9),
+            (10, Culprit::Next, 70, 4..=9),
+            (10, Culprit::Later, 0, 4..=9),
+            (10, Culprit::Later, 70, 4..=10),
+            (10, Culprit::InFasterLane, 0, 4..=10),
+        ] {
+            let crashes = search(lanes, batch_size, culprit, delay).await;
+            let case = format!("{lanes} x {batch_size}, {culprit:?}, {delay} s: {crashes} crashes");
+            println!("{case}");
+            assert!(crashes >= *bounds.start() && crashes <= bounds.end() + 2 * halvings, "{case}");
         }
     }
 }
