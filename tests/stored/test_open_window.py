@@ -31,7 +31,7 @@ class Positions(unittest.TestCase):
     def test_an_open_window_is_read_again_from_its_start(self):
         account = account_with_two_records(self)
         run_with_windows(account)
-        result = account.run_tool("reset", f"--restore={FILE}", "--apply")
+        result = account.run_tool("reset", f"--restore={FILE}", "--apply", "--yes")
         self.assertEqual(result.returncode, 0, result.stderr)
         self.assertNotIn("is unknown", result.stderr)
 

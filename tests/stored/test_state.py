@@ -91,7 +91,7 @@ class Positions(unittest.TestCase):
         for data in b"one", aggregate("key", "two", "three"), b"four":
             account.put_record("key", data)
 
-        result = account.run_tool("reset", f"--restore={STORED / 'positions.json'}", "--apply")
+        result = account.run_tool("reset", f"--restore={STORED / 'positions.json'}", "--apply", "--yes")
         self.assertEqual(result.returncode, 0, result.stderr)
         [status] = json_lines(account.run_tool("status", "--json").stdout)
         self.assertEqual([shard["checkpoint"] for shard in status["shards"]], ["1", None, "7", None])

@@ -45,7 +45,7 @@ class Tables(unittest.TestCase):
     def test_saved_positions_are_restored(self) -> None:
         account = TableAccount(self)
         account.put_item("c")
-        result = account.run_tool("reset", f"--restore={STORED / 'table-positions.json'}", "--apply")
+        result = account.run_tool("reset", f"--restore={STORED / 'table-positions.json'}", "--apply", "--yes")
         self.assertEqual(result.returncode, 0, result.stderr)
         account.run_function()
         self.assertEqual(account.totals(), {"c": 1})

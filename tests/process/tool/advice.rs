@@ -55,10 +55,10 @@ async fn a_missing_lease_table_leads_to_the_runbook() {
 }
 
 #[tokio::test]
-async fn help_says_that_skip_asks_only_on_a_terminal() {
+async fn help_says_when_skip_asks() {
     let help = Tool(Vec::new()).ok("skip --help").await;
     let help = Vec::from_iter(help.split_whitespace()).join(" ");
-    assert!(help.contains("without a terminal, skip never asks"), "{help}");
+    assert!(help.contains("A terminal is always asked. A script needs --yes only if"), "{help}");
 }
 
 #[tokio::test]

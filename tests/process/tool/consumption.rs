@@ -152,8 +152,9 @@ async fn a_skip_keeps_the_windows_total_and_advises_a_replay() {
     let repair = async {
         wait::until("a blocked shard", async || shard_has("/blocked/first", &all[20]).await).await;
         let output = directory.path().join("skipped.jsonl");
-        let said = tool.run(&format!("skip 0 --records 1 --output {}", output.display()), 0).await;
-        let said = said.concat();
+        let said =
+            tool.agreeing(&format!("skip 0 --records 1 --output {}", output.display()), 0).await;
+        let said = said.stdout + &said.screen;
         assert!(said.contains("reset --to 20") && !said.contains("redrive"), "{said}");
         let steps = ["pause --wait`", "--rewind-only`", "--apply`", "delete the stored", "resume`"];
         let advice = said.split_once("The window keeps its state").unwrap().1;

@@ -66,7 +66,7 @@ async fn drop_and_write_the_current_state(site: &mut Site) {
 
     let [redrive, reset] = commands(&error)[..] else { panic!("{error}") };
     site.edit_with("/^[0-9]*:/d");
-    let dropped = site.notices(&format!("{redrive} --edit --yes")).await;
+    let dropped = site.notices(&format!("{redrive} --edit")).await;
     assert_has(&dropped, &["DROPS 4 records"]);
     assert_ne!(site.handled().copy, site.written().copy);
     for key in ["a", "b", "c", "d"] {

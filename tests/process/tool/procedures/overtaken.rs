@@ -43,7 +43,7 @@ async fn replay_too_late(objection: Objection) {
     Section::of("repairs", "If the start has expired").assert_says("no later start helps");
     Section::of("repairs", "Overtaken records").assert_says("drop every record in step 5");
     site.edit_with("/^[0-9]*:/d");
-    assert_has(&site.notices("redrive --edit --apply --yes").await, &["DROPS 1 record"]);
+    assert_has(&site.notices("redrive --edit --apply").await, &["DROPS 1 record"]);
     site.notices("resume").await;
     site.write(json!({ "key": "b", "value": 3, "hours_ago": 0 })).await;
     site.tick().await;

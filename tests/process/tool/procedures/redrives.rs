@@ -151,7 +151,7 @@ async fn skip_without_a_pause_warns_and_its_overtaken_record_is_dropped() {
     let [records, _] = site.run("tail --key a --since 1h --no-follow", 0).await;
     assert_eq!(records.lines().count(), 2, "{records}");
     site.edit_with("/^1:/d");
-    site.notices("redrive --from skipped --edit --apply --yes").await;
+    site.notices("redrive --from skipped --edit --apply").await;
     site.add_to_total("a");
     site.assert_right();
 }
