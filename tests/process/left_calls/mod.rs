@@ -8,7 +8,7 @@ mod times;
 use futures_util::future::join_all;
 use leasehold_testkit::proxy::{Error, Rule};
 use leasehold_testkit::wait::until;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use self::site::{Site, Source};
 use crate::processes::{lost_leases, millis, secs};
@@ -38,22 +38,19 @@ impl Fault {
 
 /// The first call that writes `a=1` is slow, and meets `fault`. With windows, only final calls write. Returns a
 /// description of the calls if two overlapped, or the copy ends with `a=1`.
-async fn play(source: Source, fault: Fault, has_windows: bool) -> Option<String> {
-    let slow = secs(fault.call());
-    let site = Site::start(source, move |call| if call == 0 { slow } else { millis(0) }).await;
+async fn play(site: Site, source: Source, fault: Fault, has_windows: bool) -> Option<String> {
     // A busy machine delays the call's start, so the timeout has some room.
-    let mut reader = site.reader(slow + secs(3)).env("LEASEHOLD_MARGIN_MS", "1000");
+    let mut reader = site.reader(secs(fault.call() + 3)).env("LEASEHOLD_MARGIN_MS", "1000");
     if has_windows {
         reader = reader.env("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", "1");
     }
     let first = reader.clone().spawn().await;
     let length = if fault == Fault::HandOver { secs(20) } else { secs(900) };
-    let deadline = sleep(length - secs(3));
-    site.begin_run(&first, "first", length).await;
+    let deadline = site.begin_run(&first, "first", length).await;
 
     if fault == Fault::HandOver {
         // A call that started now would outlast the run.
-        deadline.await;
+        sleep_until(deadline - secs(3)).await;
     }
     // A window ends with the first record of a later one. A table's stream gives the times in whole seconds.
     let pause = if has_windows { secs(2) } else { millis(0) };
@@ -87,7 +84,7 @@ async fn play(source: Source, fault: Fault, has_windows: bool) -> Option<String>
 
     let newest = until(format!("a=2 after {fault:?} on {source:?}"), async || site.has_sent(2));
     match fault {
-        Fault::ConnectionReset | Fault::Throttle => newest.await,
+        Fault::ConnectionReset | Fault::Throttle => site.with_successor(&first, newest).await,
         Fault::HandOver | Fault::Signal | Fault::Crash => {
             site.with_successor(&reader.spawn().await, newest).await;
         }
@@ -107,10 +104,14 @@ async fn old_call_never_writes_last() {
 
     let mut cases = Vec::new();
     for source in [Source::Kinesis, Source::Table] {
-        for fault in [ConnectionReset, HandOver, Signal, Throttle, Crash] {
-            cases.push(play(source, fault, false));
+        let of_batches = [ConnectionReset, HandOver, Signal, Throttle, Crash].map(|it| (it, false));
+        for (fault, has_windows) in of_batches.into_iter().chain([(Throttle, true), (Crash, true)])
+        {
+            // All sites start before any reader, whose first calls would otherwise time out.
+            let duration = move |call| secs(if call == 0 { fault.call() } else { 0 });
+            let site = Site::start(source, duration).await;
+            cases.push(play(site, source, fault, has_windows));
         }
-        cases.extend([Throttle, Crash].map(|fault| play(source, fault, true)));
     }
     let wrong = Vec::from_iter(join_all(cases).await.into_iter().flatten());
     assert!(wrong.is_empty(), "{wrong:#?}");

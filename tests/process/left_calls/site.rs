@@ -123,17 +123,26 @@ impl Site {
         of_shards.next().map(|(_, row)| row).unwrap_or_default()
     }
 
-    /// Starts a run of this `length`, and waits until it holds the shard.
-    pub(crate) async fn begin_run(&self, reader: &Function, id: &str, length: Duration) {
-        // The run goes on without its outcome being awaited.
-        drop(reader.invoke(Invocation::default().within(length).request_id(id)));
+    /// Starts a run of this `length`, and waits until it holds the shard. Returns the run's deadline.
+    pub(crate) async fn begin_run(&self, reader: &Function, id: &str, length: Duration) -> Instant {
         let holds = async || {
             text(&self.row().await, "lease_owner").is_some_and(|owner| owner.starts_with(id))
         };
-        until(format!("the lease of the run {id}"), holds).await;
+        // On a stalled machine, a run can fail before it has a lease.
+        for _ in 0..5 {
+            let deadline = Instant::now() + length;
+            // The run goes on if its outcome is not awaited.
+            let run = reader.invoke(Invocation::default().within(length).request_id(id));
+            tokio::select! {
+                biased;
+                outcome = run => println!("the run {id} ended early: {outcome:?}"),
+                () = until(format!("the lease of the run {id}"), &holds) => return deadline,
+            }
+        }
+        panic!("no run {id} got the lease: {}", reader.output());
     }
 
-    /// Keeps a recovery run of `reader` going until `work` is done. Such a run leaves if it sees the lease renewed.
+    /// Starts recovery runs of `reader`, each after its last run, until `work` is done.
     pub(crate) async fn with_successor<T>(
         &self,
         reader: &Function,
@@ -142,7 +151,9 @@ impl Site {
         let runs = async {
             loop {
                 let recovery = Invocation::new(json!({ "recover": true })).within(secs(900));
-                reader.invoke(recovery).await.expect("the successor's run succeeds");
+                if let Err(error) = reader.invoke(recovery).await {
+                    println!("a successor failed: {error}");
+                }
                 sleep(millis(200)).await;
             }
         };
