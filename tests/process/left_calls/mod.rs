@@ -30,8 +30,19 @@ impl Fault {
     /// The seconds of the slow call. It outlasts the time after which a reader that does not wait would call again.
     fn call(self) -> u64 {
         match self {
-            Self::ConnectionReset | Self::HandOver | Self::Signal => 5,
-            Self::Throttle | Self::Crash => 14,
+            Self::ConnectionReset | Self::HandOver => 5,
+            Self::Signal | Self::Throttle | Self::Crash => 14,
+        }
+    }
+
+    /// The seconds of the function's timeout. It has room for a busy machine, which delays a call's start.
+    fn timeout(self) -> u64 {
+        match self {
+            // It must be under half of a run.
+            Self::HandOver => 9,
+            Self::Throttle | Self::Crash => 17,
+            // These have no lease's expiry to wait for first.
+            Self::ConnectionReset | Self::Signal => 25,
         }
     }
 }
@@ -39,8 +50,7 @@ impl Fault {
 /// The first call that writes `a=1` is slow, and meets `fault`. With windows, only final calls write. Returns a
 /// description of the calls if two overlapped, or the copy ends with `a=1`.
 async fn play(site: Site, source: Source, fault: Fault, has_windows: bool) -> Option<String> {
-    // A busy machine delays the call's start, so the timeout has some room.
-    let mut reader = site.reader(secs(fault.call() + 3)).env("LEASEHOLD_MARGIN_MS", "1000");
+    let mut reader = site.reader(secs(fault.timeout())).env("LEASEHOLD_MARGIN_MS", "1000");
     if has_windows {
         reader = reader.env("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", "1");
     }
