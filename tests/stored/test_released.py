@@ -1,0 +1,52 @@
+"""The function and the tool continue from a row that 0.2.0 released during its wait for a left call.
+
+The records a and b were handled, and the reader was killed during the call of c.
+"""
+
+import json
+import time
+import unittest
+
+from account import HERE, json_lines
+from stored_account import SHARD_ROW, StoredAccount, with_one_key
+
+POSITIONS = HERE / "v15/positions.json"
+
+
+def released(test):
+    return StoredAccount(test, "v15", "released", with_one_key("abc"))
+
+
+def run(account):
+    return account.run_function(HANDLER="lambda:handle", TARGET_TIMEOUT_MS="5000")
+
+
+class ReleasedRow(unittest.TestCase):
+    def test_status_shows_its_checkpoint_and_no_owner(self):
+        [status] = json_lines(released(self).run_tool("status", "--json").stdout)
+        [shard] = status["shards"]
+        self.assertEqual((shard["checkpoint"], shard["owner"]), ("2", None))
+
+    def test_the_next_owner_waits_from_its_expiry_and_then_removes_that(self):
+        account = released(self)
+        expiry = int(time.time())
+        account.dynamodb.update_item(
+            **SHARD_ROW,
+            UpdateExpression="SET lease_expiry = :now",
+            ConditionExpression="attribute_exists(lease_expiry)",
+            ExpressionAttributeValues={":now": {"N": str(expiry * 1000)}},
+        )
+        self.assertEqual(run(account).handled, ["c"])
+        # The reader estimates the table's clock from headers in whole seconds.
+        self.assertGreaterEqual(time.time(), expiry + 4)
+        self.assertNotIn("lease_expiry", account.shard_row())
+
+
+class Positions(unittest.TestCase):
+    def test_a_file_that_names_its_table_is_restored(self):
+        self.assertEqual(json.loads(POSITIONS.read_text())["table"], "leases")
+        account = released(self)
+        self.assertEqual(run(account).handled, ["c"])
+        result = account.run_tool("reset", f"--restore={POSITIONS}", "--apply", "--yes")
+        self.assertEqual(result.returncode, 0, result.stderr)
+        self.assertEqual(run(account).handled, ["c"])
