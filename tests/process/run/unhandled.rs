@@ -21,7 +21,7 @@ async fn handler_without_runtime_stops_the_run_and_gets_its_records_later() {
     std::fs::write(laptop.path("app.py"), APP).unwrap();
     let start = |line: String| Running::start(laptop.tool(&line));
 
-    let [_, error] = start(format!("{FOLLOW} -- python3 app.py")).ends(2).await;
+    let [_, error] = start(format!("{DRAIN} -- python3 app.py")).ends(2).await;
     assert_last_line(&error, "without reading its batch");
     assert_eq!(laptop.checkpoint().await, None);
 

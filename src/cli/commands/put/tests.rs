@@ -44,6 +44,7 @@ fn json_that_is_not_one_record_a_line_needs_a_format() {
     for (input, part) in [
         (r#"[{"a":1},{"a":2}]"#, "input is one JSON array"),
         ("\u{feff}\r\n  [1, 2] \r\n\r\n", "input is one JSON array"),
+        ("```json\n[{\"a\":1}]\n```", "line 2 of input is a JSON array"),
         ("[]", "input is one JSON array"),
         (r#"[{"a":NaN},{"a":2},]"#, "input is one JSON array"),
         ("[{'a': 1}]", "input is one JSON array"),
