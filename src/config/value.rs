@@ -6,6 +6,7 @@ use crate::report::metrics::Monitoring;
 use crate::source::{StreamName, is_name};
 use crate::subscription::READ_SHARE;
 use crate::time::{InvalidTime, Timestamp};
+use crate::util::account::is_account_id;
 
 /// A record filter.
 pub(crate) fn filter(text: &str) -> Result<Filter, String> {
@@ -92,12 +93,8 @@ pub(super) fn monitoring(text: &str) -> Result<Monitoring, String> {
 
 /// An AWS account id. The console shows it with hyphens.
 pub(super) fn account(text: &str) -> Result<String, String> {
-    let id = Some(text.replace('-', "")).filter(|id| is_account(id));
+    let id = Some(text.replace('-', "")).filter(|id| is_account_id(id));
     id.ok_or_else(|| "give an AWS account id (12 digits)".to_owned())
-}
-
-fn is_account(text: &str) -> bool {
-    text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// The ARN of an IAM role.
@@ -108,7 +105,7 @@ pub(super) fn role_arn(text: &str) -> Result<String, String> {
     };
     match text.splitn(6, ':').collect::<Vec<_>>()[..] {
         ["arn", partition, "iam", "", account, resource]
-            if partition.starts_with("aws") && is_account(account) && is_role(resource) =>
+            if partition.starts_with("aws") && is_account_id(account) && is_role(resource) =>
         {
             Ok(text.to_owned())
         }

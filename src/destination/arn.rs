@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use crate::util::account::is_account_id;
+
 /// An AWS service that can receive given-up batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -199,7 +201,7 @@ fn arn_of_url(url: &str) -> Option<String> {
 /// The service whose names these are. Lengths and characters are those of CreateQueue, CreateTopic
 /// and "Bucket naming rules".
 fn service_of(service: &str, region: &str, account: &str, name: &str) -> Option<Service> {
-    let is_account = account.len() == 12 && account.bytes().all(|byte| byte.is_ascii_digit());
+    let is_account = is_account_id(account);
     let is_region = is_of(region, 1..=32, b"-");
     let bare = name.strip_suffix(FIFO).unwrap_or(name);
     let is_queue_or_topic = |longest| name.len() <= longest && is_of(bare, 1..=longest, b"_-");

@@ -1,5 +1,6 @@
 //! Small utilities that know nothing of streams or leases.
 
+pub(crate) mod account;
 pub(crate) mod backoff;
 pub(crate) mod cpu;
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::destination::{DestinationArn, OnFailure};
 use crate::record::SequenceNumber;
 use crate::source::is_name;
+use crate::util::account::is_account_id;
 
 /// Parses a value without the spaces around it.
 pub(in crate::cli) fn trimmed<T: FromStr>(text: &str) -> Result<T, T::Err> {
@@ -57,8 +58,7 @@ pub(in crate::cli) fn on_failure(
 /// Parses an AWS account id.
 pub(in crate::cli) fn account(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
-    let is_account = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
-    is_account.then(|| text.to_owned()).ok_or("give an AWS account id of 12 digits")
+    is_account_id(text).then(|| text.to_owned()).ok_or("give an AWS account id of 12 digits")
 }
 
 /// Parses a number of records that fits in one batch.

@@ -1,5 +1,7 @@
 //! Parses a function's name in the forms that Lambda accepts.
 
+use crate::util::account::is_account_id;
+
 /// A function's name, partial ARN or ARN, optionally with an alias or a version.
 ///
 /// Source of the forms: `FunctionName` and `Qualifier` of "Invoke" in the API reference.
@@ -20,10 +22,10 @@ impl<'a> FunctionName<'a> {
         let (partition, region, account, rest) = match parts[..] {
             ["arn", partition, "lambda", region, account, "function", ref rest @ ..] => {
                 let is_arn =
-                    is_partition(partition) && is_word(region, b"-") && is_account(account);
+                    is_partition(partition) && is_word(region, b"-") && is_account_id(account);
                 (Some(partition), Some(region), Some(account), is_arn.then_some(rest)?)
             }
-            [account, "function", ref rest @ ..] if is_account(account) => {
+            [account, "function", ref rest @ ..] if is_account_id(account) => {
                 (None, None, Some(account), rest)
             }
             _ => (None, None, None, &parts[..]),
@@ -81,10 +83,6 @@ impl<'a> FunctionName<'a> {
 
 fn is_partition(text: &str) -> bool {
     text.starts_with("aws") && is_word(text, b"-")
-}
-
-fn is_account(text: &str) -> bool {
-    text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// An alias, a version, or a reserved qualifier (`$LATEST`, `$LATEST.PUBLISHED`).
