@@ -18,6 +18,8 @@ pub(crate) trait ErasedHandler: Send + Sync + 'static {
 
     fn time(&self) -> Option<Duration>;
 
+    fn lacks_timeout(&self) -> bool;
+
     fn together(&self, batch: &Batch, done: usize) -> usize;
 
     fn stops_between_records(&self) -> bool;
@@ -47,6 +49,10 @@ impl<H: Handler> ErasedHandler for H {
 
     fn time(&self) -> Option<Duration> {
         Handler::time(self)
+    }
+
+    fn lacks_timeout(&self) -> bool {
+        Handler::lacks_timeout(self)
     }
 
     fn together(&self, batch: &Batch, done: usize) -> usize {
@@ -123,6 +129,10 @@ impl Handler for AnyHandler {
 
     fn time(&self) -> Option<Duration> {
         ErasedHandler::time(&*self.0)
+    }
+
+    fn lacks_timeout(&self) -> bool {
+        ErasedHandler::lacks_timeout(&*self.0)
     }
 
     fn together(&self, batch: &Batch, done: usize) -> usize {

@@ -1,5 +1,7 @@
 //! A `lambda:` handler whose function is a closure, for tests on the paused clock.
 
+use std::time::Duration;
+
 use aws_sdk_lambda::config::{BehaviorVersion, Config, Credentials, Region};
 use aws_sdk_lambda::operation::invoke::{InvokeInput, InvokeOutput};
 use aws_smithy_mocks::{MockResponseInterceptor, RuleMode, create_mock_http_client, mock};
@@ -29,5 +31,6 @@ pub fn scripted_function(
         .http_client(create_mock_http_client())
         .interceptor(MockResponseInterceptor::new().rule_mode(RuleMode::MatchAny).with_rule(&rule));
     let client = aws_sdk_lambda::Client::from_conf(config.build());
-    LambdaTarget::new(&client, "orders", LambdaTargetOptions::default())
+    let timeout = Some(Duration::from_secs(3));
+    LambdaTarget::new(&client, "orders", LambdaTargetOptions { timeout, ..Default::default() })
 }

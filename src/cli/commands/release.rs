@@ -18,7 +18,7 @@ pub(super) struct ReleaseArguments {
     /// Even if the lease has not expired
     #[arg(long)]
     force: bool,
-    /// How long a call of the handler may outlast its lease, unless it is a handler function (default: 0)
+    /// How long a Rust handler's call may outlast its lease; the next owner waits for a function's call (default: 0)
     #[arg(long, requires = "force", value_name = "SECONDS", value_parser = seconds)]
     grace: Option<Duration>,
 }

@@ -12,8 +12,9 @@ use super::write::write_row_keeping;
 use super::{Exit, StreamContext, ToolError, edits};
 use crate::lease::extras::ExtraChange;
 use crate::lease::lanes::StoredLanes;
-use crate::lease::{Change, LEASE_DURATION, OwnerId, RENEWAL_INTERVAL, Row, Update};
+use crate::lease::{Change, Edit, LEASE_DURATION, OwnerId, RENEWAL_INTERVAL, Row, Update};
 use crate::lineage::Rows;
+use crate::time::Timestamp;
 
 /// A lease that the tool has taken from its owner.
 #[derive(Debug)]
@@ -21,6 +22,8 @@ pub(crate) struct Seized {
     shard: String,
     row: Row,
     pub(crate) from: OwnerId,
+    /// The expiry of that owner's lease, after which it starts no call.
+    expiry: Option<Timestamp>,
     /// How long that owner may still be handling records.
     pub(crate) wait: Duration,
 }
@@ -79,7 +82,11 @@ pub(crate) async fn seize(
     }
     let wait = force.map_or(Duration::ZERO, |grace| LEASE_DURATION + grace);
     let tool = OwnerId::unique("operator");
+    let mut expiry = None;
     let seize = |row: &Row| {
+        if row.is_owned_by(&from) {
+            expiry = row.expiry;
+        }
         // The tool's lease outlasts its wait, so that it still holds the shard when it frees it.
         let until = context.store.now() + wait + RENEWAL_INTERVAL;
         // The row may have changed since the survey. A new owner keeps it, and without `force` so does a renewed lease.
@@ -90,7 +97,7 @@ pub(crate) async fn seize(
     match &row.owner {
         None => Ok(None),
         Some(owner) if *owner == tool => {
-            Ok(Some(Seized { shard: shard.to_owned(), row, from, wait }))
+            Ok(Some(Seized { shard: shard.to_owned(), row, from, expiry, wait }))
         }
         Some(owner) => {
             let text = format!(
@@ -106,7 +113,10 @@ pub(crate) async fn seize(
 pub(crate) async fn free(context: &StreamContext, seized: Seized) -> Result<(), ToolError> {
     sleep(seized.wait).await;
     let tool = seized.row.owner.clone();
-    let free = |row: &Row| (row.owner == tool).then(|| edits::free(row));
+    // The next owner waits from the former owner's expiry, and not from the tool's later one (§calls-never-overlap).
+    let expiry = || seized.expiry.map_or(Edit::Leave, Edit::Set);
+    let free =
+        |row: &Row| (row.owner == tool).then(|| Change { expiry: expiry(), ..edits::free(row) });
     let freed = edit_row(context, &seized.shard, seized.row, None, free).await;
     freed.map(drop).map_err(|error| error.note("the tool's lease expires by itself"))
 }

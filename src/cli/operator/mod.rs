@@ -31,6 +31,7 @@ pub(crate) mod import;
 mod kcl;
 pub(crate) mod lanes;
 pub(crate) mod leases;
+mod left_calls;
 pub(crate) mod moves;
 pub(crate) mod order;
 pub(crate) mod owed;

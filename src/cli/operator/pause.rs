@@ -10,7 +10,6 @@ use super::survey::Survey;
 use super::{Exit, StreamContext, ToolError};
 use crate::lease::protocol::next;
 use crate::lease::{Attributes, Change, Condition, Edit, OwnerId, PAUSED, Test, Update, Value};
-use crate::lineage::Rows;
 
 /// Every run notices a pause within 5 s; an acquisition that it sent before then is applied within a second.
 const NOTICED_WITHIN: Duration = Duration::from_secs(6);
@@ -72,23 +71,25 @@ pub(super) fn unfinished_edit(context: &StreamContext) -> ToolError {
     ToolError::new(Exit::Refused, text)
 }
 
-/// Waits until every run has noticed the pause and no shard is held. Returns how much longer a call may be running
-/// that `outlasts_lease` by this long (§calls-never-overlap).
+/// Waits until every run has noticed the pause, no shard is held, and no call is running. `on_left_call` gets the time
+/// that such a call may still take. That time has its own bound, so it does not count towards `timeout`.
 pub(crate) async fn wait_for_release(
     context: &StreamContext,
     timeout: Duration,
-    outlasts_lease: Duration,
-) -> Result<Duration, ToolError> {
+    on_left_call: impl FnOnce(Duration),
+) -> Result<(), ToolError> {
     let stays = |error: ToolError| error.note("the pause stays in effect");
     let survey = Survey::read(context).await.map_err(stays)?;
     let all: Vec<_> = survey.shards.keys().map(String::as_str).collect();
     let fresh = quiesce(context, &survey, &all, timeout).await.map_err(stays)?;
-    if fresh.pause == PauseState::Running {
-        let text = format!("another command has resumed stream {}: pause it again", survey.key);
-        return Err(ToolError::new(Exit::Refused, text));
+    if fresh.pause != PauseState::Running {
+        fresh.wait_for_left_calls(on_left_call).await;
+        if PauseState::read(context).await.map_err(stays)? != PauseState::Running {
+            return Ok(());
+        }
     }
-    let expiry = all.iter().filter_map(|shard| fresh.row(shard)?.expiry).max();
-    Ok(expiry.map_or(Duration::ZERO, |at| (at.min(fresh.now) + outlasts_lease).since(fresh.now)))
+    let text = format!("another command has resumed stream {}: pause it again", survey.key);
+    Err(ToolError::new(Exit::Refused, text))
 }
 
 /// The rows of a paused stream, once every run has noticed the pause and these shards are free.

@@ -46,7 +46,7 @@ impl RawTable {
             .delete_item()
             .table_name(&self.name)
             .key("lease_key", AttributeValue::S(key.to_owned()))
-            .condition_expression("attribute_not_exists(lease_expiry) OR lease_expiry < :now")
+            .condition_expression("attribute_not_exists(lease_owner) OR lease_expiry < :now")
             .expression_attribute_values(":now", millis(now));
         request.send().await.map(drop).map_err(|error| match error.as_service_error() {
             Some(error) if error.is_conditional_check_failed_exception() => {

@@ -250,9 +250,8 @@ const SETTINGS: &[SettingDoc] = &[
     number(
         &TARGET_TIMEOUT,
         Unset,
-        "The timeout of a handler function. When a run has less time left than this, it starts no call and \
-         releases its shards. After a lost reply, the retry waits for this timeout; a new owner after a crash \
-         does not. A Rust handler's call is dropped, and fails, after this long without progress. Rejected \
+        "[The timeout of a handler function](handlers.md#the-handlers-timeout), required on Lambda. \
+         A Rust handler's call is dropped, and fails, after this long without progress. Rejected \
          with `count` and `jsonl`.",
     ),
     number(

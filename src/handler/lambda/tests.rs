@@ -579,3 +579,24 @@ async fn a_faulty_reply_has_the_request_id_except_in_its_root_error() {
         }
     }
 }
+
+/// §calls-never-overlap
+#[tokio::test(start_paused = true)]
+async fn broker_refuses_a_target_without_its_timeout() {
+    use crate::handler::AnyHandler;
+    use crate::{Broker, MemoryLeaseStore, Run, Subscription};
+
+    let run = async |timeout| {
+        let options = LambdaTargetOptions { timeout, ..LambdaTargetOptions::default() };
+        let target = MockFunction::responding(Vec::new(), options).target;
+        let clock = crate::time::TestClock::starting_at(crate::time::Timestamp::from_secs(1_000));
+        let stream = crate::source::MemoryStream::new("orders".parse().unwrap(), 1, clock.clone());
+        let broker = Broker::new(stream, MemoryLeaseStore::with_clock(clock.clone())).clock(clock);
+        let wrapped = AnyHandler::new(std::sync::Arc::new(target));
+        let broker = broker.subscribe(Subscription::new("orders"), wrapped);
+        broker.run(Run::lasting(Duration::from_secs(20))).await
+    };
+    let error = run(None).await.unwrap_err().to_string();
+    assert!(error.contains("LambdaTargetOptions::timeout: give the function's"), "{error}");
+    run(Some(Duration::from_secs(3))).await.unwrap();
+}

@@ -98,6 +98,16 @@ pub enum SlowCalls {
     HangFrom(u64),
 }
 
+impl SlowCalls {
+    /// The target's timeout. It is short, because no call starts that long before a trial's end.
+    pub fn timeout_ms(self) -> u64 {
+        match self {
+            Self::Each(seconds) | Self::First(seconds) => (seconds + 1) * 1000,
+            Self::None | Self::HangFrom(_) => 1000,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Serialize)]
 pub struct Scene {
     /// `name`, or `sweep/step` for a step of a sweep.

@@ -14,7 +14,7 @@ use crate::function::cpu_quota;
 use crate::function::environment::Variables;
 use crate::function::logs::Log;
 use crate::function::process::{Limits, Process};
-use crate::scene::Scene;
+use crate::scene::{Handler, Scene};
 use crate::services::dynamo::{TABLE, TOTALS};
 use crate::services::kinesis::{changes, fan_out};
 use crate::services::tls::Certificates;
@@ -146,6 +146,10 @@ pub fn variables(build: &Build, scene: &Scene) -> Variables {
     variables.extend(
         fixed.iter().chain(&scene.variables).map(|&(name, value)| (name.into(), value.into())),
     );
+    if scene.handler == Handler::Lambda {
+        let timeout = scene.slow_calls.timeout_ms().to_string();
+        variables.insert("LEASEHOLD_TARGET_TIMEOUT_MS".into(), timeout);
+    }
     if scene.fan_out {
         variables.insert("LEASEHOLD_CONSUMER".into(), fan_out::CONSUMER.into());
     }

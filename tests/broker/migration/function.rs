@@ -139,7 +139,8 @@ impl Function {
             .http_client(create_mock_http_client())
             .interceptor(answers);
         let client = aws_sdk_lambda::Client::from_conf(config.build());
-        LambdaTarget::new(&client, "orders", LambdaTargetOptions::default())
+        let timeout = Some(std::time::Duration::from_secs(3));
+        LambdaTarget::new(&client, "orders", LambdaTargetOptions { timeout, ..Default::default() })
     }
 
     fn handle(&self, event: &Value) -> Value {

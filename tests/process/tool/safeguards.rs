@@ -139,10 +139,9 @@ async fn check_warns_of_a_wrong_timeout_and_refuses_an_impossible_filter() {
     let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_LAMBDA", lambda);
     let with = |millis| tool.clone().with("LEASEHOLD_TARGET_TIMEOUT_MS", millis);
     let line = "check --handler lambda:target";
-    for (tool, part) in [(tool.clone(), "is not set"), (with(13), "is only 13 ms")] {
-        let [_, warning] = tool.run(line, 0).await;
-        assert!(warning.contains(part) && warning.contains("set it to 13000"), "{warning}");
-    }
+    let [_, warning] = with(13).run(line, 0).await;
+    assert!(warning.contains("is only 13 ms") && warning.contains("set it to 13000"), "{warning}");
+    assert_eq!(tool.run(line, 0).await[1], "");
     assert_eq!(with(13_000).run(line, 0).await[1], "");
     let [_, error] =
         tool.with("LEASEHOLD_FILTER", r#"{"eventName":["INSERT"]}"#).run("check", 2).await;

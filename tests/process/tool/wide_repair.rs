@@ -143,8 +143,7 @@ async fn advised_window_lets_the_repair_catch_up() {
                 break line;
             }
         };
-        let advice = "press Ctrl-C, deploy with MaximumBatchingWindowInSeconds=5 (and with your handler's timeout in \
-                      TargetTimeoutMs, but only if that is under half of the reader's Timeout), repeat this command, \
+        let advice = "press Ctrl-C, deploy with MaximumBatchingWindowInSeconds=5, repeat this command, \
                       and then set the window back to 0";
         assert!(warning.ends_with(advice), "{warning}");
         assert!(child::kill("INT", process.id().unwrap()));

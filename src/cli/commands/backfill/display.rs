@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::warnings::{NO_DELETIONS, throttle_advice};
+use crate::cli::commands::pause::note_left_call;
 use crate::cli::operator::backfill::{Estimate, Notice, RETRY_TIME, Step, spool};
 use crate::cli::output::text::{ProgressDisplay, count, duration, progress, warn};
 use crate::time::Timestamp;
@@ -103,6 +104,7 @@ impl Display {
 
     pub(super) fn show_notice(&self, notice: Notice<'_>) {
         let warning = match notice {
+            Notice::LeftCall(wait) => return note_left_call(wait),
             Notice::Moving(position) => self.uncounted_warning(position),
             Notice::Retry { error, keys, throttled_records: None } => {
                 self.retry_warning(error, keys)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::RedriveArguments;
 use super::apply::Applier;
 use super::report::Report;
+use crate::cli::commands::pause::note_left_call;
 use crate::cli::operator::backfill::require_no_backfill;
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::redrive::{
@@ -96,6 +97,7 @@ pub(super) async fn run(
             UnparkStep::AwaitingCounts => {
                 "Waiting for the queue's counts, which can lag by a minute"
             }
+            UnparkStep::AwaitingCall(wait) => return note_left_call(wait),
             UnparkStep::Pausing => {
                 let stream = context.stream_key();
                 progress(format!(
@@ -170,10 +172,9 @@ mod tests {
     };
 
     #[test]
-    fn advised_window_comes_with_the_timeouts_condition() {
+    fn advice_names_the_longer_window_and_the_present_one() {
         let advice = how_to_shorten_the_pause(PLAIN).unwrap();
         assert!(advice.contains("InSeconds=5 ") && advice.ends_with("back to 2"), "{advice}");
-        assert!(advice.contains("only if that is under half of the reader's Timeout"), "{advice}");
     }
 
     #[test]

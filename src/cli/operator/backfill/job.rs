@@ -63,6 +63,8 @@ impl BackfillSettings {
 /// An event that the operator may need to know of.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Notice<'a> {
+    /// A call that a run has left behind may take this much longer.
+    LeftCall(Duration),
     /// The shards are about to move to this position.
     Moving(Timestamp),
     /// The handler's or a table's error, before a retry. `keys` are those of an item that has failed alone.

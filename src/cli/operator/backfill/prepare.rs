@@ -74,7 +74,7 @@ impl Backfill<'_> {
         self.move_all(&survey, Place::From(position)).await
     }
 
-    /// Returns all shards of the paused stream, once the runs have released them.
+    /// Returns all shards of the paused stream, once the runs have released them and no call is running.
     async fn release_shards(&self, row: &BackfillRow) -> Result<Survey, ToolError> {
         let context = self.context;
         pause::until_noticed(context).await?;
@@ -84,6 +84,7 @@ impl Backfill<'_> {
         let shards: Vec<_> = survey.shards.keys().map(String::as_str).collect();
         let survey =
             pause::until_free(context, &survey, &shards, Instant::now() + RELEASED_WITHIN).await?;
+        survey.wait_for_left_calls(|wait| (self.on_notice)(Notice::LeftCall(wait))).await;
         // After the rows were read, so that any write of a later command fails this one's conditions.
         self.require_pause(row).await?;
         Ok(survey)

@@ -41,17 +41,21 @@ impl Timeouts {
             ));
         }
 
-        let overlap = "so a record can be in two calls at once after a hand-over";
-        let problem = match self.setting {
-            Some(setting) if setting >= limit => {
+        // A deployment is refused without the setting, and the tool's own calls need none.
+        let problem = match self.setting? {
+            setting if setting >= limit => {
                 format!(
                     "{} ms, which is not under {half}, so records may wait",
                     setting.as_millis()
                 )
             }
-            Some(setting) if setting >= self.handler => return None,
-            Some(setting) => format!("only {} ms, {overlap}", setting.as_millis()),
-            None => format!("not set, {overlap}"),
+            setting if setting >= self.handler => return None,
+            setting => {
+                format!(
+                    "only {} ms, so an old call can overwrite newer results",
+                    setting.as_millis()
+                )
+            }
         };
         Some(format!(
             "the handler's timeout is {handler} s, but LEASEHOLD_TARGET_TIMEOUT_MS is {problem}: set it to {} (the \
@@ -67,7 +71,8 @@ mod tests {
 
     fn warning(reader: Option<u64>, handler: u64) -> String {
         let reader = reader.map(Duration::from_secs);
-        Timeouts { reader, handler: Duration::from_secs(handler), setting: None }.warning().unwrap()
+        let setting = Some(Duration::from_secs(1));
+        Timeouts { reader, handler: Duration::from_secs(handler), setting }.warning().unwrap()
     }
 
     #[test]

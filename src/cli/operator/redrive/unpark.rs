@@ -47,6 +47,8 @@ pub(crate) enum UnparkStep {
     },
     AwaitingCounts,
     Pausing,
+    /// A call that a run has left behind may take this much longer.
+    AwaitingCall(Duration),
 }
 
 /// The result of an [`Unpark`].
@@ -209,7 +211,7 @@ impl<'a> Unpark<'a> {
         Ok(survey.parked_keys().len())
     }
 
-    /// Pauses the stream, and returns its rows once no shard is held.
+    /// Pauses the stream, and returns its rows once no shard is held and no call is running.
     async fn pause(&self, editor: &Editor<'_>) -> Result<Survey, ToolError> {
         (self.on_step)(UnparkStep::Pausing);
         self.access.outages.note_pause();
@@ -225,7 +227,9 @@ impl<'a> Unpark<'a> {
             survey.require_complete_listing()?;
             let shards = Vec::from_iter(survey.shards.keys().map(String::as_str));
             let deadline = Instant::now() + RELEASED_WITHIN;
-            pause::until_free(self.context, &survey, &shards, deadline).await
+            let survey = pause::until_free(self.context, &survey, &shards, deadline).await?;
+            survey.wait_for_left_calls(|wait| (self.on_step)(UnparkStep::AwaitingCall(wait))).await;
+            Ok(survey)
         };
         let survey =
             self.stop.run_until_cancelled(until_free).await.ok_or_else(ToolError::interrupted)?;

@@ -20,6 +20,7 @@ fn context(source: &TestSource) -> StreamContext {
         namespace: None,
         is_previous: false,
         is_transactional: false,
+        target_timeout: None,
     }
 }
 

@@ -322,7 +322,7 @@ impl History {
     /// Pauses the stream, waits for all requests, and compares the owed records with the payments that are missing.
     async fn rest(&self) -> Result<(), ToolError> {
         pause::pause(&self.site.context).await?;
-        pause::wait_for_release(&self.site.context, secs(60), secs(0)).await?;
+        pause::wait_for_release(&self.site.context, secs(60), drop).await?;
         sleep(SETTLED).await;
         self.assert_none_twice();
         let survey = self.site.survey().await;

@@ -89,7 +89,7 @@ async fn running_consumer_notices_a_released_key_and_a_pause() {
         sleep(secs(4)).await;
         site.put(0, "bxy");
         pause::pause(&site.context).await.unwrap();
-        pause::wait_for_release(&site.context, secs(30), secs(0)).await.unwrap();
+        pause::wait_for_release(&site.context, secs(30), drop).await.unwrap();
         site.put(0, "c");
     };
     assert_eq!(tokio::join!(site.run(Position::TrimHorizon), steer).0, "abx");
@@ -99,7 +99,7 @@ async fn running_consumer_notices_a_released_key_and_a_pause() {
 
     site.take(0, "deaf").await;
     assert_fails(
-        pause::wait_for_release(&site.context, secs(7), secs(0)).await,
+        pause::wait_for_release(&site.context, secs(7), drop).await,
         Exit::Refused,
         "held by deaf",
     );

@@ -175,7 +175,8 @@ impl Services {
             .http_client(http_client_fn(move |_, _| connector.clone()));
         let client = aws_sdk_lambda::Client::from_conf(config.build());
         let arn = "arn:aws:lambda:eu-west-1:111122223333:function:totals";
-        LambdaTarget::new(&client, arn, LambdaTargetOptions::default())
+        let timeout = Some(Duration::from_secs(3));
+        LambdaTarget::new(&client, arn, LambdaTargetOptions { timeout, ..Default::default() })
     }
 
     async fn reply(&self, shard: usize) -> String {

@@ -247,6 +247,7 @@ impl Orders {
             stop: self.stop.clone(),
             on_progress: &|_, _| {},
             on_notice: &|notice| match notice {
+                Notice::LeftCall(_) => note("left call"),
                 Notice::Moving(_) | Notice::LeftoverSpool { .. } => {}
                 Notice::Retry { error, keys: None, .. } => note(error),
                 Notice::Retry { error, keys: Some(keys), .. } => note(&format!("{keys}: {error}")),

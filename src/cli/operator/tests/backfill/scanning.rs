@@ -151,3 +151,17 @@ async fn a_slow_scan_stays_near_its_plan_whatever_the_sizes() {
         assert!((0.8..1.25).contains(&ratio), "{ratio} of the plan at {rate} units");
     }
 }
+
+/// §calls-never-overlap
+#[seeded::test]
+async fn scan_waits_for_a_left_call() {
+    let mut orders = Orders::new(1, 3);
+    orders.site.context.target_timeout = Some(secs(300));
+    orders.site.crash(0).await;
+    let watch = async {
+        sleep(secs(290)).await;
+        assert!(orders.has_noted("left call") && orders.scans.lock().unwrap().is_empty());
+    };
+    tokio::join!(orders.backfill(), watch).0.unwrap();
+    assert!(orders.is_exact().await);
+}

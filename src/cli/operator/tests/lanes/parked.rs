@@ -41,7 +41,7 @@ async fn release_beside_a_lagging_key_repeats_nothing() {
                 assert_eq!(lanes.status().await.parked, ["x"]);
                 if is_paused {
                     pause::pause(context).await.unwrap();
-                    pause::wait_for_release(context, secs(60), secs(0)).await.unwrap();
+                    pause::wait_for_release(context, secs(60), drop).await.unwrap();
                 }
                 lanes.release(&lanes.site.survey().await, "x").await;
                 pause::resume(context, false).await.unwrap();

@@ -1,0 +1,30 @@
+//! Calls of a handler function that may still be running, though their lease has ended (§calls-never-overlap).
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::survey::Survey;
+use crate::lineage::Rows;
+
+impl Survey {
+    /// How much longer a call of these shards may be running. None of them may be held.
+    pub(super) fn left_calls_last(&self, shards: &[&str]) -> Duration {
+        // Only a lease that may have left a call behind keeps its expiry.
+        let last_end = shards.iter().filter_map(|shard| self.row(shard)?.expiry).max();
+        match (self.target_timeout, last_end) {
+            (Some(timeout), Some(end)) => timeout.saturating_sub(self.now.since(end)),
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Waits until the calls of a stream without a held shard are over. `on_wait` is called if they are not.
+    pub(super) async fn wait_for_left_calls(&self, on_wait: impl FnOnce(Duration)) {
+        let shards = Vec::from_iter(self.rows.keys().map(String::as_str));
+        let wait = self.left_calls_last(&shards);
+        if !wait.is_zero() {
+            on_wait(wait);
+            sleep(wait).await;
+        }
+    }
+}
