@@ -1,8 +1,15 @@
 //! Starts a shard's calls only when no earlier call can still be running (§calls-never-overlap).
 //!
-//! A function's call goes on without its caller, and could write after the calls that follow it. So a lease that ends
-//! during a call keeps its `lease_expiry` in the row, even if it is released. No call starts before the function's
+//! A function's call goes on without its caller, and could write after the calls that follow it. Such a call is *left*.
+//! The row's `lease_expiry` bounds it: every call started before that time, so the next owner waits until the function's
 //! timeout has passed since then.
+//!
+//! | A lease ends | `lease_expiry` then |
+//! |---|---|
+//! | without a release | stays as last renewed |
+//! | by a release with an unanswered call | is the time of the release, plus [`CLOCK_MARGIN`] |
+//! | by a release during the wait | is the one that was waited for, so that short runs do not start the wait again |
+//! | by any other release | is removed |
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,36 +17,152 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::held_shard::HeldShard;
+use crate::lease::protocol::next;
+use crate::lease::{FENCE_AFTER, LEASE_DURATION, OwnerId, Row, Taken};
 use crate::time::Timestamp;
 
-impl HeldShard {
-    /// How long a call can go on writing without its lease. A transaction's call writes nothing itself.
-    fn call_outlasts_lease(&self) -> Option<Duration> {
-        let writes = self.has_remote_handler && !self.context.read.transactions.is_on();
-        self.context.declared_call_time.filter(|_| writes)
+/// The next owner's clock may be this far ahead. A renewal's expiry is as far from its fence.
+const CLOCK_MARGIN: Duration = LEASE_DURATION.saturating_sub(FENCE_AFTER);
+
+/// What a run knows of a row that may still name it: after it has lost the lease, or the reply to an acquisition.
+///
+/// The expiry in such a row is the run's own, and would make it wait even if no call was left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct OwnLease {
+    /// The expiry that a release would have left.
+    expiry: Option<Timestamp>,
+    /// With a higher counter, another run may have held the shard in between.
+    last_counter: u64,
+}
+
+impl OwnLease {
+    /// After a worker's end. The run sends no acquisition without replacing this, so any counter is its own.
+    pub(super) fn ended(expiry: Option<Timestamp>) -> Self {
+        Self { expiry, last_counter: u64::MAX }
     }
 
-    /// How much longer a call under an earlier lease may be running.
-    fn earlier_calls_last(&self) -> Option<Duration> {
-        let end = self.earlier_expiry? + self.call_outlasts_lease()?;
-        Some(end.since(self.context.store.now())).filter(|left| !left.is_zero())
+    /// For an acquisition of the row as it was `seen`, in case it is applied and its reply is lost.
+    pub(super) fn acquiring(seen: Option<&Row>, me: &OwnerId, known: Option<Self>) -> Self {
+        let last_counter = next(seen.and_then(|row| row.counter));
+        Self { expiry: earlier_expiry(seen, me, known), last_counter }
+    }
+}
+
+/// The time before which the calls that were left under this `row` have started, if there may be any.
+pub(super) fn earlier_expiry(
+    row: Option<&Row>,
+    me: &OwnerId,
+    known: Option<OwnLease>,
+) -> Option<Timestamp> {
+    let row = row?;
+    match known {
+        Some(own) if row.is_owned_by(me) && row.counter <= Some(own.last_counter) => own.expiry,
+        _ => row.expiry,
+    }
+}
+
+/// The expiry from which a lease that is acquired `now` waits: the latest of its own row's and its finished ancestors'.
+///
+/// It may lie ahead, since an owner whose lease was released by force starts calls until its next renewal. It lies more
+/// than a lease ahead only after a wrong clock or a manual edit.
+pub(super) fn expiry_to_wait_from(
+    own: Option<Timestamp>,
+    of_ancestors: impl Iterator<Item = Timestamp>,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let latest = now + LEASE_DURATION;
+    // Nobody writes a finished row again, so a wrong time in it would delay every hand-over of its descendants.
+    let plausible = of_ancestors.filter(|expiry| *expiry <= latest + CLOCK_MARGIN);
+    plausible.chain(own).max().map(|expiry| expiry.min(latest))
+}
+
+impl HeldShard {
+    /// Whether a call can go on writing without its lease. A transaction's call writes nothing itself.
+    fn can_leave_calls(&self) -> bool {
+        self.has_remote_handler && !self.context.read.transactions.is_on()
+    }
+
+    /// Whether an earlier owner may have crashed since the last call. One that releases the shard during its wait has
+    /// made no call, so it passes the crash on. Otherwise short runs would never find a record that kills them.
+    pub(super) fn may_follow_crash(&self, taken: &Taken) -> bool {
+        let is_passed_on = |row: &Row| row.owner.is_none() && row.expiry.is_some();
+        let was_passed_on = taken.lease.replaced.as_deref().is_some_and(is_passed_on);
+        taken.had_expired || (was_passed_on && self.can_leave_calls())
+    }
+
+    /// How much longer a call under an earlier lease may be running. Without a declared timeout, nothing waits.
+    pub(super) fn remaining_wait(&self) -> Option<Duration> {
+        if !self.can_leave_calls() {
+            return None;
+        }
+        let end = self.earlier_expiry? + self.context.declared_call_time?;
+        let now = self.context.store.now();
+        (end > now).then(|| end.since(now))
     }
 
     pub(super) async fn wait_for_earlier_calls(&self) {
-        let Some(wait) = self.earlier_calls_last() else { return };
+        let Some(wait) = self.remaining_wait() else { return };
         tracing::info!(
             event = "waiting_for_earlier_call",
             wait_ms = wait.as_millis() as u64,
-            "a call under the previous lease may still be running; reading starts after the handler's timeout"
+            "a call under an earlier lease may still be running; reading starts after the handler's timeout"
         );
         sleep(wait).await;
     }
 
     /// The expiry from which the next lease must wait, if a call may still be running. Work on the shard must have ended.
     pub(super) fn expiry_to_leave(&self) -> Option<Timestamp> {
-        match self.unanswered_calls.load(Ordering::SeqCst) {
-            0 => self.earlier_calls_last().and(self.earlier_expiry),
-            _ => self.call_outlasts_lease().map(|_| self.context.store.now()),
+        // This needs no declared timeout, because the next owner may have one.
+        if self.can_leave_calls() && self.unanswered_calls.load(Ordering::SeqCst) > 0 {
+            return Some(self.context.store.now() + CLOCK_MARGIN);
+        }
+        if self.remaining_wait().is_some() { self.earlier_expiry } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(secs: i64) -> Timestamp {
+        Timestamp::from_secs(secs)
+    }
+
+    fn row(owner: &str, counter: u64, expiry: i64) -> Row {
+        let owner = Some(owner.into());
+        Row { owner, counter: Some(counter), expiry: Some(at(expiry)), ..Row::default() }
+    }
+
+    #[test]
+    fn own_row_stands_for_the_one_that_it_replaced() {
+        let me = OwnerId::from("me");
+        let after_crash = OwnLease::acquiring(Some(&row("other", 4, 100)), &me, None);
+        let after_release = OwnLease::acquiring(None, &me, None);
+        for (found, known, expected) in [
+            (row("me", 5, 111), Some(after_crash), Some(100)),
+            (row("me", 1, 111), Some(after_release), None),
+            (row("me", 9, 111), Some(OwnLease::ended(None)), None),
+            // Another run has held the shard since.
+            (row("me", 4, 111), Some(after_release), Some(111)),
+            (row("other", 9, 111), Some(OwnLease::ended(None)), Some(111)),
+            // An earlier process had the same owner id.
+            (row("me", 9, 111), None, Some(111)),
+        ] {
+            assert_eq!(earlier_expiry(Some(&found), &me, known), expected.map(at), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn wrong_expiry_delays_a_shard_by_at_most_a_lease() {
+        for (own, ancestor, expected) in [
+            (None, None, None),
+            (Some(90), Some(95), Some(95)),
+            (Some(108), Some(95), Some(108)),
+            (Some(9_000), None, Some(110)),
+            (None, Some(9_000), None),
+        ] {
+            let found = expiry_to_wait_from(own.map(at), ancestor.map(at).into_iter(), at(100));
+            assert_eq!(found, expected.map(at), "{own:?}, {ancestor:?}");
         }
     }
 }

@@ -14,6 +14,7 @@ mod fairness;
 mod fan_out;
 mod faults;
 mod hand_overs;
+mod left_calls;
 mod limits;
 mod lineage;
 mod long_calls;

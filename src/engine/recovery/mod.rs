@@ -119,7 +119,7 @@ impl CrashTracker {
         // A lease that was released in good order may still count an earlier owner's crashes.
         let stored = taken.row.progress().attempts.unwrap_or_default();
         let is_extended = lock(&shard.crashes).is_extended;
-        if !taken.had_expired && stored.unended == 0 && !is_extended {
+        if !shard.may_follow_crash(taken) && stored.unended == 0 && !is_extended {
             return None;
         }
 

@@ -399,6 +399,19 @@ impl ShardTable {
         self.lineage.parents(shard).filter_map(|parent| self.row(parent)).any(Row::is_finished)
     }
 
+    /// The expiries in the rows of the shard's finished ancestors. An operator may have ended them during a call.
+    pub(super) fn expiries_of_ancestors(&self, shard: &str) -> Vec<Timestamp> {
+        let mut ancestors = BTreeSet::new();
+        let mut unvisited: Vec<_> = self.lineage.parents(shard).collect();
+        while let Some(ancestor) = unvisited.pop() {
+            if ancestors.insert(ancestor) {
+                unvisited.extend(self.lineage.parents(ancestor));
+            }
+        }
+        let rows = ancestors.into_iter().filter_map(|ancestor| self.row(ancestor));
+        rows.filter(|row| row.is_finished()).filter_map(|row| row.expiry).collect()
+    }
+
     /// The parked keys of a shard with this row. A new shard inherits its parents', because a key's records continue in
     /// it.
     pub(super) fn parked(&self, shard: &str, row: &Row) -> BTreeSet<String> {
