@@ -44,6 +44,8 @@ const DELETED_ROW: u64 = 900_000;
 // Rules
 /// §take-over-in-time: how long after its expiry a lease is taken over, with clock skew.
 const TAKE_OVER: u64 = 2_500;
+/// §calls-never-overlap: a release with an unanswered call leaves an expiry this far ahead.
+const CLOCK_MARGIN: u64 = 2_500;
 /// §within-the-limits: five reads a second.
 const READ: u64 = 200;
 /// §no-silent-failure: a failure is reported once it has repeated for this long.
@@ -197,6 +199,16 @@ impl Bounds<'_> {
         LEASE + TAKE_OVER
     }
 
+    /// §calls-never-overlap: how long after a lease's expiry its shard makes no call.
+    pub fn left_call(self) -> u64 {
+        self.0.settings.left_call_ms().unwrap_or(0)
+    }
+
+    /// How long a call that was cut off stops its shard. The next owner's clock may be behind by as much as the margin.
+    pub fn after_cut_off(self) -> u64 {
+        self.0.settings.left_call_ms().map_or(0, |timeout| 2 * CLOCK_MARGIN + timeout)
+    }
+
     /// What a crash costs each of so many `shards` after its take-over: the work since the checkpoint, and a suspect call
     /// of each shard, which runs alone.
     pub fn recovery(self, shards: usize) -> u64 {
@@ -209,9 +221,11 @@ impl Bounds<'_> {
     ///
     /// The first is not counted. Each further one halves the calls between the checkpoint and the culprit, or with
     /// bisecting its batch. Two more prove its guilt. The bisecting starts again if a release comes between two halves.
+    /// Lanes search only after their second crash, so that one is not counted either.
     pub fn crashes_to_isolate(self) -> u64 {
         let calls = self.checkpoint_lag() / self.0.workload.call_ms + 1;
-        1 + halvings(calls) + 2 * self.halvings_of(Flaw::Kills) + 2
+        let uncounted = if self.0.settings.lanes > 1 { 2 } else { 1 };
+        uncounted + halvings(calls) + 2 * self.halvings_of(Flaw::Kills) + 2
     }
 
     /// `moves-on`: after how many crashes a retry limit gives such a batch up.
@@ -329,8 +343,8 @@ impl Bounds<'_> {
         match fault {
             Fault::RowDeleted => DELETED_ROW,
             Fault::PutBack => REOPENED_SHARD.max(self.0.settings.run_ms),
-            // A shard that has failed rests, and a denied stream is retried once a minute.
-            _ => LEASE + FAILED_SHARD_REST,
+            // A shard that has failed rests, and a denied stream is retried once a minute. A lost lease waits for its call.
+            _ => LEASE + FAILED_SHARD_REST.max(self.left_call()),
         }
     }
 

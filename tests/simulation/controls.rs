@@ -111,6 +111,16 @@ fn missed_deadline_is_found() {
     assert_violates("back-in-time", plan_with(Control::MisreadsDeadline, Trouble::None));
 }
 
+#[test]
+fn call_that_outlasts_its_declared_timeout_is_found() {
+    let control = Some(Control::UnderstatesTimeout);
+    let storms = (1..500).map(|seed| Plan { control, ..Plan::of_storm(seed) });
+    let mut with_function = storms.filter(|plan| plan.settings.left_call_ms() > Some(5_000));
+    let overlaps =
+        |plan| History::of(plan).seeking("calls-never-overlap").play().violation.is_some();
+    assert!(with_function.any(overlaps));
+}
+
 /// A storm tolerates failed runs, and its later runs would finish every record.
 #[test]
 fn failed_self_check_is_found_in_a_storm() {

@@ -300,6 +300,8 @@ impl<'a> Deployment<'a> {
         let expiry = self.now + self.bounds().take_over();
         let takes_all = is_recovered && self.plan.settings.max_shards.is_none();
         let resumed_at = if takes_all { expiry } else { self.tick_after(expiry) };
+        // The wait for a function's call counts from the expiry, whenever the shard is acquired.
+        let resumed_at = resumed_at.max(expiry + self.bounds().left_call());
         let shards = lock(self.world).open_shards().len();
         lock(self.world).excuse_until(resumed_at + self.bounds().recovery(shards));
     }

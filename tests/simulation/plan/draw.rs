@@ -4,8 +4,8 @@ use fastrand::Rng;
 
 use super::situations::SITUATIONS;
 use super::{
-    Aggregates, Fault, Flaw, Form, Keys, Mode, NetworkFaults, OnFailure, Operations, Oversize,
-    Plan, Settings, Sharing, Spread, Storm, Trouble, Workload,
+    Aggregates, FUNCTION_TIMEOUT_MS, Fault, Flaw, Form, Keys, Mode, NetworkFaults, OnFailure,
+    Operations, Oversize, Plan, Settings, Sharing, Spread, Storm, Trouble, Workload,
 };
 use crate::bounds;
 
@@ -93,6 +93,7 @@ impl Dice {
             call_ms: self.pick(&[20, 100, 100, 500, 500, 2_000, 10_000, 20_000]),
             has_uneven_calls: self.one_in(4),
             has_large_state: self.one_in(3),
+            early_end_records: None,
             sharing: self.pick(&[Sharing::None, Sharing::Sum, Sharing::Versioned]),
         }
     }
@@ -143,6 +144,8 @@ impl Dice {
             oversize: oversize.filter(|_| settings.has_transactions),
             too_large: None,
             has_other_writers: false,
+            throttles: false,
+            releases_keys: false,
         }
     }
 }
@@ -205,6 +208,18 @@ impl Plan {
         if settings.on_failure == OnFailure::Queue {
             storm.too_large = dice.rarely(2, &[3, 10, 50]);
         }
+        if settings.form == Form::Function {
+            // One timeout is shorter than a lease, and the other longer.
+            settings.timeout_ms = Some(dice.pick(&[5_000, 5_000, 12_000]));
+        }
+        if settings.tumbling_window_ms > 0 {
+            workload.early_end_records = dice.rarely(4, &[10]);
+        }
+        // These depend on what a lost lease has stored.
+        storm.throttles = settings.form == Form::Function
+            || settings.parks
+            || workload.early_end_records.is_some();
+        storm.releases_keys = dice.0.bool();
         let mut plan = Self { seed, settings, workload, ..Self::default_stack() };
         plan.trouble = Trouble::Storm(storm);
         plan.drop_refused_settings();
@@ -227,6 +242,9 @@ impl Plan {
             Form::Each | Form::Steps if has_windows => settings.form = Form::Batch,
             Form::Steps if settings.has_transactions => settings.form = Form::Batch,
             _ => {}
+        }
+        if settings.form == Form::Function {
+            settings.timeout_ms.get_or_insert(FUNCTION_TIMEOUT_MS);
         }
         settings.reports_failures &= !settings.has_transactions;
         if !settings.has_transactions {

@@ -17,6 +17,8 @@ use crate::world::{Call, Ending, Script, WindowCall, World, lock};
 
 /// More than a shard's row takes.
 const LARGE_STATE: usize = 1_100;
+/// With this, a state ends its window early.
+const TOO_LARGE_STATE: usize = 1 << 20;
 
 #[derive(Clone)]
 pub struct SimulatedHandler {
@@ -67,24 +69,22 @@ impl SimulatedHandler {
 
     /// Does the work on the records that the script lets the call finish.
     async fn finish_records(&self, batch: &Batch, script: &Script) {
-        let effect = |after, range| {
+        let effect = |range| {
             let effect = script.effect(range);
-            self.link.tell(after, move |world| world.apply(effect));
+            self.link.tell(0, move |world| world.apply(effect));
         };
         match self.plan.settings.form {
-            Form::Function => {
-                effect(script.call_ms, 0..script.finished);
-                work(script.call_ms).await;
-            }
+            // The world runs the function, with or without this process.
+            Form::Function => work(script.call_ms).await,
             Form::Batch | Form::Each => {
                 work(script.call_ms).await;
-                effect(0, 0..script.finished);
+                effect(0..script.finished);
             }
             Form::Steps => {
                 for start in (0..script.finished).step_by(STEP_RECORDS) {
                     let end = script.finished.min(start + STEP_RECORDS);
                     work(script.call_ms).await;
-                    effect(0, start..end);
+                    effect(start..end);
                     batch.done_to(end);
                 }
                 if script.finished < batch.len() {
@@ -120,6 +120,12 @@ impl SimulatedHandler {
             Ending::Unavailable => Err(HandlerError::unavailable("the database is down")),
             Ending::Throttled => Err(HandlerError::throttled("the database is busy")),
             Ending::Hangs => Err(self.hang(script.shard, script.call_ms).await),
+            Ending::LosesReply => {
+                // As `lambda:` does, it waits until the function has ended.
+                let timeout_ms = self.plan.settings.timeout_ms.unwrap_or(0);
+                work(timeout_ms.saturating_sub(script.call_ms)).await;
+                Err(HandlerError::new("the connection was reset"))
+            }
             Ending::Kills if self.is_function() => Err(HandlerError::new("Runtime.ExitError")),
             Ending::Kills => {
                 self.link.ask(0, move |world| world.killed_by_call(run, script.shard)).await;
@@ -155,8 +161,9 @@ impl Handler for SimulatedHandler {
 
         self.finish_records(&batch, &script).await;
         if let Some(window) = batch.window() {
+            let usual = if self.plan.workload.has_large_state { LARGE_STATE } else { 0 };
             let padding =
-                "-".repeat(if self.plan.workload.has_large_state { LARGE_STATE } else { 0 });
+                "-".repeat(if script.is_state_too_large { TOO_LARGE_STATE } else { usual });
             window.set_state(&State { list: script.list, padding })?;
         }
         let handled = self.end(&batch, script).await;
@@ -170,6 +177,7 @@ impl Handler for SimulatedHandler {
 
     fn time(&self) -> Option<Duration> {
         let timeout = self.plan.settings.timeout_ms.map(Duration::from_millis);
-        if self.is_function() { timeout } else { None }
+        let divisor = if self.plan.has(Control::UnderstatesTimeout) { 10 } else { 1 };
+        if self.is_function() { Some(timeout? / divisor) } else { None }
     }
 }

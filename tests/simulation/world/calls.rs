@@ -43,6 +43,8 @@ pub enum Ending {
     Throttled,
     Hangs,
     Kills,
+    /// The connection to a function is reset, and the function finishes the batch.
+    LosesReply,
 }
 
 /// What a call is to do.
@@ -56,6 +58,8 @@ pub struct Script {
     pub writes: Option<Writes>,
     /// The list of records that its new state names.
     pub list: Option<usize>,
+    /// Whether that state passes 1 MiB.
+    pub is_state_too_large: bool,
     effect: Effect,
 }
 
@@ -114,8 +118,16 @@ impl World {
         for item in &items[..if is_rejected && !times_out { reached } else { items.len() }] {
             self.items[*item].tries += 1;
         }
-        let effect = self.effect_of(shard, items, window, succeeds);
-        Script { shard, call_ms, finished, ending, writes, list, effect }
+        let is_state_too_large = !items.is_empty() && self.is_state_too_large(list);
+        // A final call stores its result itself, while another call's state is lost with the reply.
+        let has_effect = succeeds || ending == Ending::LosesReply && items.is_empty();
+        let effect = self.effect_of(shard, items.clone(), window, has_effect);
+        let script =
+            Script { shard, call_ms, finished, ending, writes, list, is_state_too_large, effect };
+        if self.plan.settings.form == Form::Function {
+            self.invoke_function(run, &items, &script);
+        }
+        script
     }
 
     pub fn call_ended(&mut self, run: usize, shard: usize, cut_off: Option<Vec<Record>>) {
@@ -127,6 +139,9 @@ impl World {
         }
         if let Some(records) = cut_off {
             self.trace(|_| format!("run {run}: a call of shard {shard} is cut off"));
+            if self.plan.settings.form == Form::Function {
+                self.log(format!("a call of shard {shard} goes on without its caller"));
+            }
             self.call_cut_off(run, shard, &records);
         }
     }
@@ -143,6 +158,12 @@ impl World {
     fn draw_call_ms(&mut self) -> u64 {
         let usual = self.plan.workload.call_ms;
         let millis = match self.plan.storm() {
+            // A function's call ends within its timeout. One that takes nearly as long is the likeliest to overlap.
+            Some(_) if self.plan.settings.form == Form::Function => {
+                let limit = self.plan.settings.call_limit_ms().unwrap();
+                let is_slow = !self.is_mended && self.rng.u32(..100) < 10;
+                self.rng.u64(if is_slow { limit * 3 / 4..limit } else { 20..800 })
+            }
             Some(_) if self.rng.u32(..100) < 4 => self.rng.u64(3_000..12_000),
             Some(_) => self.rng.u64(20..800),
             None if self.plan.workload.has_uneven_calls => return self.rng.u64(1..=usual),
@@ -150,9 +171,7 @@ impl World {
         };
         match self.plan.settings.form {
             Form::Each | Form::Steps => millis / 3,
-            // Its timeout is not simulated here.
-            Form::Function => millis.min(4_900),
-            Form::Batch => millis,
+            Form::Batch | Form::Function => millis,
         }
     }
 
@@ -236,6 +255,10 @@ impl World {
         match items.iter().position(|item| self.flaw_of(*item).is_some()) {
             Some(good) => Fate { good, ending: Ending::Invalid },
             None if roll < 6 => halfway(self.ending_of(Flaw::Fails)),
+            None if roll < 9 && self.plan.settings.form == Form::Function => {
+                self.log("a connection is reset".to_owned());
+                Fate { good: items.len(), ending: Ending::LosesReply }
+            }
             None => Fate { good: items.len(), ending: Ending::Succeeds },
         }
     }
@@ -251,6 +274,7 @@ impl World {
             return Fate { good, ending: Ending::ReportsFailure };
         }
         let good = match settings.form {
+            _ if ending == Ending::LosesReply => good,
             _ if ending == Ending::Succeeds || self.plan.has(Control::WritesBeforeFailing) => good,
             Form::Steps => good - good % STEP_RECORDS,
             _ => 0,

@@ -10,6 +10,9 @@ use super::table::LANES;
 pub(super) struct Edits {
     /// When the row was last released, deleted or moved.
     pub(super) last_at: Option<u64>,
+    /// Whether its checkpoint was ever moved, or deleted with the row.
+    pub(super) was_moved: bool,
+    pub(super) was_deleted: bool,
     /// Set if the checkpoint was moved since the last acquisition: where it was before.
     unnoticed_from: Option<Option<Checkpoint>>,
     /// The checkpoint was set to the shard's end, so its later records are rightly skipped.
@@ -79,6 +82,8 @@ impl World {
         self.log(format!("an operator releases a parked key of shard {shard}"));
         let counter = self.shards[shard].row.counter.unwrap_or_default();
         self.shards[shard].edits.has_raised_counter = true;
+        let released = self.shards[shard].row.parked.iter().flatten().next();
+        self.copy.released_keys.extend(released.map(|key| Self::key_number(key)));
         self.edit_row(shard, |row| {
             row.counter = Some(counter + 1);
             row.parked.iter_mut().for_each(|keys| drop(keys.pop_first()));
@@ -110,6 +115,7 @@ impl World {
         if stored.as_ref() == Some(&checkpoint) || is_owners {
             return;
         }
+        state.edits.was_moved = true;
         state.was_reopened |= state.row.is_finished();
         state.edits.unnoticed_from.get_or_insert(stored);
         state.edits.has_ended_shard = checkpoint == Checkpoint::ShardEnd;
@@ -155,14 +161,17 @@ impl World {
         self.note_edit(shard, "deletes the row".to_owned());
         self.edit_row(shard, |row| *row = Row::default());
         self.table.remove(&self.shard_key(shard));
-        self.shards[shard].is_named = false;
+        let state = &mut self.shards[shard];
+        state.is_named = false;
+        state.edits.was_moved = true;
+        state.edits.was_deleted = true;
     }
 
-    /// Removes the owner of a random row, without changing the counter.
+    /// Removes the owner of a random row, without changing the counter. Like the tool, it keeps the expiry.
     pub fn force_release(&mut self) {
         let Some(shard) = self.random_shard(|state| state.row.owner.is_some()) else { return };
         self.note_edit(shard, "forces the release".to_owned());
-        self.edit_row(shard, |row| (row.owner, row.expiry) = (None, None));
+        self.edit_row(shard, |row| row.owner = None);
     }
 
     /// `manual-edit-wins`: only a run that started from a manual edit may overwrite it.

@@ -66,7 +66,10 @@ impl World {
         match effect {
             Effect::None => {}
             Effect::Records { items, lease } => {
-                items.into_iter().for_each(|item| self.take_effect(item, lease))
+                for item in items {
+                    self.copy.overwrite(self.items[item].key, item);
+                    self.take_effect(item, lease);
+                }
             }
             Effect::State(items) => items.into_iter().for_each(|item| self.items[item].mark_done()),
             Effect::Result { shard, window, lease } => self.publish(shard, window, lease),
@@ -110,6 +113,9 @@ impl World {
         if !self.are_bad(batch.reason, &ids) {
             self.violated("only-bad-set-aside", text);
         }
+        if self.plan.settings.parks {
+            self.parked_keys.extend(ids.iter().map(|id| self.items[*id].key));
+        }
         if self.plan.storm().is_some() && self.rng.u32(..100) < 30 {
             return false;
         }
@@ -117,9 +123,6 @@ impl World {
         for id in ids {
             self.items[id].is_set_aside = true;
             self.take_effect(id, self.shards[shard].lease);
-            if self.plan.settings.parks {
-                self.parked_keys.insert(self.items[id].key);
-            }
         }
         self.grant_time(shard, self.bounds().setting_aside());
         true
@@ -143,9 +146,16 @@ impl World {
                 let age = |item: &Item| self.time().since(item.arrived_at) + SKEW;
                 items.iter().all(|item| age(item).as_millis() > most.into())
             }),
-            GivenUp::KeyParked => items.iter().all(|item| self.parked_keys.contains(&item.key)),
+            GivenUp::KeyParked => items.iter().all(|item| self.is_rightly_parked(item)),
             _ => false,
         }
+    }
+
+    /// A key is parked before its failed record goes to the destination, and a lease may end in between.
+    fn is_rightly_parked(&self, item: &Item) -> bool {
+        let lease = self.shards[item.shard].lease;
+        self.parked_keys.contains(&item.key)
+            || self.parked_under.get(&item.key).is_some_and(|earlier| *earlier != lease)
     }
 
     /// Whether the records are to blame for using their attempts, or a documented wait for their age.
@@ -173,11 +183,12 @@ impl World {
         is_isolated && has_bad_record || is_rest_of_batch || was_unlucky
     }
 
-    /// Checks `nothing-lost`, `released-in-the-end` and `unblocks`, once all runs have ended.
+    /// Checks `nothing-lost`, `newest-value-wins`, `released-in-the-end` and `unblocks`, once all runs have ended.
     pub fn check_end(&mut self) {
         if let Some(item) = self.items.iter().find(|item| !item.is_done) {
             self.violated("nothing-lost", format!("{item} was not handled"));
         }
+        self.check_copy();
         // A finished row may keep a crashed owner, since no run needs to acquire it.
         let is_held =
             |state: &super::ShardState| state.row.owner.is_some() && !state.row.is_finished();

@@ -19,6 +19,8 @@ pub struct Faults {
     pub(super) resumed_at: Option<u64>,
     pub(super) fails_calls: bool,
     throttled_percent: u32,
+    /// The periods under way in which all writes are throttled.
+    throttles: u32,
     unanswered_percent: u32,
     pub(super) unread_rows: Vec<usize>,
     /// The shard that another consumer acquires whenever it is free.
@@ -28,7 +30,7 @@ pub struct Faults {
 impl Faults {
     pub fn of_writes(&self) -> NetworkFaults {
         NetworkFaults {
-            refused: self.network.refused + self.throttled_percent,
+            refused: self.network.refused + self.throttled_percent + 100 * self.throttles,
             lost: self.network.lost + self.unanswered_percent,
             ..self.network
         }
@@ -79,6 +81,12 @@ impl World {
             Fault::Foreign => world.faults.foreign_shard = None,
             _ => {}
         });
+    }
+
+    pub fn throttle_writes(&mut self, lasting_ms: u64) {
+        self.log(format!("the table throttles all writes for {lasting_ms} ms"));
+        self.faults.throttles += 1;
+        self.later(lasting_ms, |world| world.faults.throttles -= 1);
     }
 
     /// Acquires or renews the foreign shard's lease, as a consumer that announces no release, and then looks again.

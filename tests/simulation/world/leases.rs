@@ -74,6 +74,7 @@ impl World {
 
     /// A function goes on with a call that was cut off. The reader prevents that at a deadline, if it knows the timeout.
     pub(super) fn call_cut_off(&mut self, run: usize, shard: usize, records: &[Record]) {
+        self.grant_time(shard, self.bounds().after_cut_off());
         let settings = &self.plan.settings;
         if settings.form != Form::Function
             || settings.timeout_ms.is_some() && !self.runs[run].was_signalled

@@ -4,12 +4,14 @@
 //! An *item* is what the handler gets as a record: a plain record, a user record, or an aggregate that stays whole.
 
 mod calls;
+mod copy;
 mod edits;
 mod effects;
 mod faults;
 mod leases;
 mod pace;
 mod producer;
+mod remote_calls;
 mod replies;
 mod runs;
 mod stream;
@@ -29,10 +31,12 @@ use leasehold::{Record, SequenceNumber};
 use leasehold_testkit::conflicts::Conflicts;
 
 pub use self::calls::{Call, Ending, Script, WindowCall};
+use self::copy::OverwrittenCopy;
 use self::faults::Faults;
 use self::leases::Lease;
 use self::pace::Pace;
 use self::producer::Producer;
+use self::remote_calls::RemoteCall;
 use self::replies::Seen;
 pub use self::runs::Invocation;
 use self::runs::{Calm, Run};
@@ -186,7 +190,12 @@ pub struct World {
     /// The first item of each record, by its sequence number less one.
     first_items: Vec<ItemId>,
     seen: BTreeMap<usize, Seen>,
+    /// The keys of the records that were sent to the destination, with parking.
     parked_keys: BTreeSet<usize>,
+    /// The lease under which a row first had each parked key.
+    parked_under: BTreeMap<usize, usize>,
+    remote_calls: Vec<RemoteCall>,
+    copy: OverwrittenCopy,
     windows: Windows,
 
     table: BTreeMap<LeaseKey, Attributes>,
@@ -232,6 +241,9 @@ impl World {
             first_items: Vec::new(),
             seen: BTreeMap::new(),
             parked_keys: BTreeSet::new(),
+            parked_under: BTreeMap::new(),
+            remote_calls: Vec::new(),
+            copy: OverwrittenCopy::default(),
             windows: Windows::default(),
             table: BTreeMap::new(),
             // The first stands for no lease.

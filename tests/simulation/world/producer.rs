@@ -231,6 +231,10 @@ impl World {
         is_invalid.then_some(Flaw::Invalid)
     }
 
+    pub(super) fn key_number(partition_key: &str) -> usize {
+        partition_key.strip_prefix("key-").unwrap().parse().unwrap()
+    }
+
     pub(super) fn item_of(&self, record: &Record) -> ItemId {
         let sequence: usize = record.sequence.as_str().parse().unwrap();
         self.first_items[sequence - 1] + record.sub_sequence.unwrap_or(0) as usize

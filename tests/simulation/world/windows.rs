@@ -50,6 +50,11 @@ impl World {
         !is_quiet && *self.windows.troubled_shard.get_or_insert(shard) == shard
     }
 
+    pub(super) fn is_state_too_large(&self, list: Option<usize>) -> bool {
+        let limit = self.plan.workload.early_end_records;
+        limit.is_some_and(|records| self.windows.items_of(list).len() >= records)
+    }
+
     /// Checks `own-window`. Arrival times do not step back here, so each record lies within its window.
     pub(super) fn check_window(
         &mut self,
@@ -69,6 +74,9 @@ impl World {
         let Some(&first) = items.first() else {
             return self.violated("one-window", format!("shard {shard} has an empty result"));
         };
+        if self.is_state_too_large(window.list) {
+            self.log(format!("a window of shard {shard} ends early"));
+        }
         let key = (shard, window.start, first);
         let replaced = self.windows.results.insert(key, items.clone());
         for item in replaced.into_iter().flatten() {
