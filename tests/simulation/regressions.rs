@@ -2,10 +2,54 @@
 //! they are. The seed still decides the ticks and the latencies.
 
 use crate::history::assert_holds;
-use crate::plan::{Aggregates, Flaw, Form, Keys, Mode, OnFailure, Plan, Sharing, Spread, Trouble};
+use crate::plan::{
+    Aggregates, Flaw, Form, Keys, Mode, OnFailure, Plan, Sharing, Spread, Storm, Trouble,
+};
 
 fn plan_of(seed: u64, trouble: Trouble, trouble_at: i64) -> Plan {
     Plan { seed, trouble, trouble_at, ..Plan::default_stack() }
+}
+
+/// A storm of small batches on a table that throttles, so that leases are lost with their latest progress.
+fn throttled_storm(seed: u64) -> Plan {
+    let mut plan = plan_of(seed, Trouble::Storm(Storm { throttles: true, ..Storm::default() }), 0);
+    plan.settings.mode = Mode::Balanced;
+    plan.settings.poll_ms = 300;
+    plan.settings.batch_size = 7;
+    plan
+}
+
+fn seed() -> u64 {
+    leasehold_testkit::sample::number("TRY").unwrap()
+}
+
+/// §calls-never-overlap
+#[test]
+fn left_call_overlaps_no_later_one() {
+    let mut plan = throttled_storm(seed());
+    plan.settings.form = Form::Function;
+    plan.settings.timeout_ms = Some(12_000);
+    assert!(assert_holds(plan).count("goes on without its caller") > 0);
+}
+
+/// §parked-keys
+#[test]
+fn parked_key_outlasts_a_lost_lease() {
+    let mut plan = throttled_storm(seed());
+    plan.settings.batch_size = 2;
+    plan.settings.on_failure = OnFailure::Queue;
+    plan.settings.retries = Some(0);
+    plan.settings.parks = true;
+    assert!(assert_holds(plan).count("the repair writes") > 0);
+}
+
+#[test]
+fn early_window_end_counts_once_after_a_lost_lease() {
+    let mut plan = throttled_storm(seed());
+    plan.settings.tumbling_window_ms = 10_000;
+    plan.workload.shards = 1;
+    plan.workload.early_end_records = Some(10);
+    assert!(assert_holds(plan).count("ends early") > 1);
 }
 
 /// Each run has a minute with the shard, which is less than half of its time.

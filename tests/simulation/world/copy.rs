@@ -8,28 +8,52 @@ use crate::plan::Form;
 #[derive(Default)]
 pub(super) struct OverwrittenCopy {
     values: BTreeMap<usize, ItemId>,
+    /// With parking, each key's newest record in the destination. A repair writes it last.
+    to_repair: BTreeMap<usize, ItemId>,
     /// The parked keys that an operator has released without a repair, which gives up their order.
     pub(super) released_keys: BTreeSet<usize>,
 }
 
-impl OverwrittenCopy {
-    pub(super) fn overwrite(&mut self, key: usize, item: ItemId) {
-        self.values.insert(key, item);
-    }
-}
-
 impl World {
+    /// An operator may repair at any time. So the check cannot wait for the end, when the key may be parked again.
+    pub(super) fn write_to_copy(&mut self, id: ItemId) {
+        let key = self.items[id].key;
+        self.copy.values.insert(key, id);
+        if let Some(&older) = self.copy.to_repair.get(&key)
+            && older < id
+            && self.promises_order()
+            && !self.unordered_keys().contains(&key)
+        {
+            let text =
+                format!("a repair of {} would overwrite {}", self.items[older], self.items[id]);
+            self.violated("newest-value-wins", text);
+        }
+    }
+
+    pub(super) fn note_for_repair(&mut self, id: ItemId) {
+        if self.plan.settings.parks {
+            let newest = self.copy.to_repair.entry(self.items[id].key).or_insert(id);
+            *newest = id.max(*newest);
+        }
+    }
+
+    /// Transactions and windows have checks of their own. A function without a declared timeout may write late.
+    fn promises_order(&self) -> bool {
+        let settings = &self.plan.settings;
+        let is_undeclared = settings.form == Form::Function && settings.timeout_ms.is_none();
+        !settings.has_transactions && settings.tumbling_window_ms == 0 && !is_undeclared
+    }
+
     /// Repairs the parked keys, and checks the copy. All runs must have ended.
     pub(super) fn check_copy(&mut self) {
-        let settings = &self.plan.settings;
-        // Transactions and windows have checks of their own. A function without a declared timeout may write late.
-        let is_undeclared = settings.form == Form::Function && settings.timeout_ms.is_none();
-        if settings.has_transactions || settings.tumbling_window_ms > 0 || is_undeclared {
+        if !self.promises_order() {
             return;
         }
-        if settings.parks {
-            self.repair_parked_keys();
+        let repaired = std::mem::take(&mut self.copy.to_repair);
+        if !repaired.is_empty() {
+            self.log(format!("the repair writes {} keys", repaired.len()));
         }
+        self.copy.values.extend(repaired);
 
         let unordered = self.unordered_keys();
         let kept = self.items.iter().enumerate().filter(|(_, item)| !item.is_filtered);
@@ -43,18 +67,6 @@ impl World {
             let text =
                 format!("{} has overwritten {}", self.items[*value], self.items[newest[key]]);
             self.violated("newest-value-wins", text);
-        }
-    }
-
-    /// Handles the destination's records in their order, as `redrive --unpark` does.
-    fn repair_parked_keys(&mut self) {
-        let mut count = 0;
-        for (id, item) in self.items.iter().enumerate().filter(|(_, item)| item.is_set_aside) {
-            self.copy.overwrite(item.key, id);
-            count += 1;
-        }
-        if count > 0 {
-            self.log(format!("the repair writes {count} records"));
         }
     }
 

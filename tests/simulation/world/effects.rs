@@ -67,7 +67,7 @@ impl World {
             Effect::None => {}
             Effect::Records { items, lease } => {
                 for item in items {
-                    self.copy.overwrite(self.items[item].key, item);
+                    self.write_to_copy(item);
                     self.take_effect(item, lease);
                 }
             }
@@ -122,6 +122,7 @@ impl World {
 
         for id in ids {
             self.items[id].is_set_aside = true;
+            self.note_for_repair(id);
             self.take_effect(id, self.shards[shard].lease);
         }
         self.grant_time(shard, self.bounds().setting_aside());
