@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold::lease::{Change, Checkpoint, Edit, LEASE_DURATION, LeaseStore};
+use leasehold::lease::{
+    Change, Checkpoint, Edit, LEASE_DURATION, LeaseKey, LeaseStore, MemoryLeaseStore,
+};
 use leasehold::time::Timestamp;
 use leasehold::{
     Batch, Broker, CancellationToken, Handled, Handler, HandlerError, Position, Run, Subscription,
@@ -14,7 +16,7 @@ use leasehold::{
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::warnings::Warnings;
-use crate::support::{Scene, WriteFault, is_acquisition, is_release, is_renewal, name};
+use crate::support::{STREAM, Scene, WriteFault, is_acquisition, is_release, is_renewal, name};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -160,7 +162,7 @@ async fn new_owner_renews_until_the_timeout_has_passed_since_the_expiry() {
 
         target.assert_called_at(0, expiry + TIMEOUT);
         assert_eq!((summary.records, summary.lost), (1, 0));
-        assert_eq!(target.count_writes(is_acquisition), 2, "the crashed owner's, and one more");
+        assert_eq!(target.count_writes(is_acquisition), 1);
         assert_eq!(target.expiry().await, None);
         assert_eq!(log.text().matches("waiting_for_earlier_call").count(), 1);
         assert!(!log.text().contains("WARN"), "{}", log.text());
@@ -206,7 +208,7 @@ async fn lost_reply_to_an_acquisition_adds_no_wait() {
         target.lose_first_reply(is_acquisition);
         target.serve(subscription(), sleep(secs(60))).await;
 
-        assert_eq!(target.count_writes(is_acquisition), 2 + usize::from(has_crashed));
+        assert_eq!(target.count_writes(is_acquisition), 2);
         let first = target.calls()[0];
         assert!((due..due + secs(5)).contains(&first), "{first:?}, {due:?}");
     }
@@ -241,32 +243,48 @@ async fn run_that_lost_its_lease_during_a_call_waits() {
 
 #[seeded::test]
 async fn release_with_an_unanswered_call_leaves_the_expiry() {
-    let windows = || subscription().tumbling_window(secs(10));
-    for (is_final, loses_reply) in [(false, false), (false, true), (true, false)] {
+    for loses_reply in [false, true] {
         let target = Target::new();
         if loses_reply {
             target.lose_first_reply(is_release);
         }
-        let subscription = || if is_final { windows() } else { subscription() };
-        let hanging = target.hanging(if is_final { |batch| batch.is_empty() } else { |_| true });
-        let until_last_call = async {
-            while target.calls().len() <= usize::from(is_final) {
-                sleep(secs(1)).await;
-            }
-        };
-        let stopped = timeout(secs(300), hanging.serve(subscription(), until_last_call));
-        assert_eq!(stopped.await.unwrap().lost, 0);
+        assert_eq!(target.hanging(|_| true).serve(subscription(), sleep(secs(1))).await.lost, 0);
 
         let row = target.scene.table.row(&target.shard()).await;
         let expiry = row.expiry.unwrap();
         assert_eq!(row.owner, None);
         assert!(expiry > target.now() + secs(2), "it allows for clock skew");
 
-        let calls = target.calls().len();
         target.serve(subscription(), sleep(secs(40))).await;
-        target.assert_called_at(calls, expiry + TIMEOUT);
+        target.assert_called_at(1, expiry + TIMEOUT);
         assert_eq!(target.expiry().await, None);
     }
+}
+
+#[seeded::test]
+async fn unanswered_final_call_is_repeated_only_after_the_timeout() {
+    let target = Target::new().hanging(|batch| batch.is_empty());
+    let Scene { stream, clock, .. } = &*target.scene;
+    // The window of a closed shard ends at once.
+    stream.split(&target.shard());
+    let store = Arc::new(MemoryLeaseStore::with_clock(clock.clone()));
+    let broker = Broker::new(stream.clone(), store.clone())
+        .clock(clock.clone())
+        .subscribe(subscription().tumbling_window(secs(10)), target.clone());
+
+    let stop = CancellationToken::new();
+    let stopping = async {
+        sleep(secs(5)).await;
+        stop.cancel();
+    };
+    let run = broker.run(Run::until_stopped().stopped_by(stop.clone()));
+    tokio::join!(biased; run, stopping).0.unwrap();
+    let rows = store.rows(&[LeaseKey::shard(None, STREAM, &target.shard())]).await;
+    let row = rows.unwrap().remove(0).unwrap().unwrap();
+    assert_eq!((target.calls().len(), row.owner), (2, None));
+
+    timeout(secs(30), broker.run(Run::until_stopped())).await.unwrap_err();
+    target.assert_called_at(2, row.expiry.unwrap() + TIMEOUT);
 }
 
 #[seeded::test]
@@ -278,8 +296,10 @@ async fn short_runs_share_one_wait_and_succeed() {
         target.serve(subscription(), sleep(secs(3))).await;
         assert_eq!(target.expiry().await, Some(expiry));
     }
-    // It stops once no call fits, which is still within the wait.
-    target.broker().run(Run::lasting(secs(42)).margin(secs(35))).await.unwrap();
+    // These runs are shorter than the timeout.
+    for _ in 0..2 {
+        target.broker().run(Run::lasting(secs(4))).await.unwrap();
+    }
     assert_eq!((target.calls().len(), target.expiry().await), (0, Some(expiry)));
 
     target.catch_up().await;

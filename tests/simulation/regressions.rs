@@ -10,12 +10,11 @@ fn plan_of(seed: u64, trouble: Trouble, trouble_at: i64) -> Plan {
     Plan { seed, trouble, trouble_at, ..Plan::default_stack() }
 }
 
-/// A storm of small batches on a table that throttles, so that leases are lost with their latest progress.
+/// A storm on a table that throttles, so that leases are lost with their latest progress.
 fn throttled_storm(seed: u64) -> Plan {
     let mut plan = plan_of(seed, Trouble::Storm(Storm { throttles: true, ..Storm::default() }), 0);
     plan.settings.mode = Mode::Balanced;
     plan.settings.poll_ms = 300;
-    plan.settings.batch_size = 7;
     plan
 }
 
@@ -29,6 +28,7 @@ fn left_call_overlaps_no_later_one() {
     let mut plan = throttled_storm(seed());
     plan.settings.form = Form::Function;
     plan.settings.timeout_ms = Some(12_000);
+    plan.settings.batch_size = 7;
     assert!(assert_holds(plan).count("goes on without its caller") > 0);
 }
 
@@ -43,6 +43,7 @@ fn parked_key_outlasts_a_lost_lease() {
     assert!(assert_holds(plan).count("the repair writes") > 0);
 }
 
+/// A replay has larger batches, so it ends the windows at other records.
 #[test]
 fn early_window_end_counts_once_after_a_lost_lease() {
     let mut plan = throttled_storm(seed());

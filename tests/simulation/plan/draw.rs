@@ -215,6 +215,10 @@ impl Plan {
         if settings.tumbling_window_ms > 0 {
             workload.early_end_records = dice.rarely(4, &[10]);
         }
+        if workload.early_end_records.is_some() {
+            // Only a replay in other batches ends a window at another record, and full batches are always the same.
+            settings.batch_size = 100;
+        }
         // These depend on what a lost lease has stored.
         storm.throttles = settings.form == Form::Function
             || settings.parks

@@ -131,6 +131,9 @@ impl World {
     }
 
     pub fn call_ended(&mut self, run: usize, shard: usize, cut_off: Option<Vec<Record>>) {
+        if cut_off.is_some() && self.plan.settings.form == Form::Function {
+            self.log(format!("a call of shard {shard} goes on without its caller"));
+        }
         // A crash has ended its calls already.
         let Some((_, calls)) = self.shards[shard].at_work.get_mut(&run) else { return };
         *calls -= 1;
@@ -139,9 +142,6 @@ impl World {
         }
         if let Some(records) = cut_off {
             self.trace(|_| format!("run {run}: a call of shard {shard} is cut off"));
-            if self.plan.settings.form == Form::Function {
-                self.log(format!("a call of shard {shard} goes on without its caller"));
-            }
             self.call_cut_off(run, shard, &records);
         }
     }
