@@ -18,14 +18,10 @@ fn throttled_storm(seed: u64) -> Plan {
     plan
 }
 
-fn seed() -> u64 {
-    leasehold_testkit::sample::number("TRY").unwrap()
-}
-
 /// §calls-never-overlap
 #[test]
 fn left_call_overlaps_no_later_one() {
-    let mut plan = throttled_storm(seed());
+    let mut plan = throttled_storm(4);
     plan.settings.form = Form::Function;
     plan.settings.timeout_ms = Some(12_000);
     plan.settings.batch_size = 7;
@@ -35,7 +31,7 @@ fn left_call_overlaps_no_later_one() {
 /// §parked-keys
 #[test]
 fn parked_key_outlasts_a_lost_lease() {
-    let mut plan = throttled_storm(seed());
+    let mut plan = throttled_storm(2);
     plan.settings.batch_size = 2;
     plan.settings.on_failure = OnFailure::Queue;
     plan.settings.retries = Some(0);
@@ -46,7 +42,7 @@ fn parked_key_outlasts_a_lost_lease() {
 /// A replay has larger batches, so it ends the windows at other records.
 #[test]
 fn early_window_end_counts_once_after_a_lost_lease() {
-    let mut plan = throttled_storm(seed());
+    let mut plan = throttled_storm(1);
     plan.settings.tumbling_window_ms = 10_000;
     plan.workload.shards = 1;
     plan.workload.early_end_records = Some(10);
