@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::survey::Survey;
+use crate::lease::LEASE_DURATION;
 use crate::lineage::Rows;
 
 impl Survey {
@@ -12,10 +13,12 @@ impl Survey {
     pub(super) fn left_calls_last(&self, shards: &[&str]) -> Duration {
         // Only a lease that may have left a call behind keeps its expiry.
         let last_end = shards.iter().filter_map(|shard| self.row(shard)?.expiry).max();
-        match (self.target_timeout, last_end) {
-            (Some(timeout), Some(end)) => timeout.saturating_sub(self.now.since(end)),
-            _ => Duration::ZERO,
-        }
+        let (Some(timeout), Some(end)) = (self.target_timeout, last_end) else {
+            return Duration::ZERO;
+        };
+        // A release puts the expiry ahead, because clocks differ. Only a wrong one is more than a lease ahead.
+        let until_end = end.since(self.now).min(LEASE_DURATION);
+        timeout.saturating_add(until_end).saturating_sub(self.now.since(end))
     }
 
     /// Waits until the calls of a stream without a held shard are over. `on_wait` is called if they are not.

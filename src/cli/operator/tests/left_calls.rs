@@ -136,16 +136,14 @@ async fn resume_during_the_wait_fails_the_pause() {
 }
 
 #[seeded::test]
-async fn reset_passes_no_key_to_a_relative_during_a_left_call() {
-    // The first reset finishes the parent, and the second reopens it.
+async fn reset_reopens_no_parent_during_a_left_call_of_its_child() {
     let site = Site::of_function().await;
     site.stream.split(&id(0));
-    for (crashed, to) in [(0, LATEST), (1, HORIZON)] {
-        site.crash(crashed).await;
-        assert_fails(site.reset(&[], to.clone()).await, Exit::Refused, "may be running");
-        site.pause_and_wait().await.unwrap();
-        site.reset(&[], to).await.unwrap();
-    }
+    site.reset(&[], LATEST).await.unwrap();
+    site.crash(1).await;
+    assert_fails(site.reset(&[], HORIZON).await, Exit::Refused, "may be running");
+    site.pause_and_wait().await.unwrap();
+    site.reset(&[], HORIZON).await.unwrap();
 }
 
 #[seeded::test]
