@@ -21,6 +21,7 @@ mod import;
 mod input;
 mod iterator_age;
 mod lanes;
+mod left_calls;
 mod many_invalid;
 mod other_reader;
 mod outage;

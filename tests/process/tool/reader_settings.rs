@@ -192,11 +192,11 @@ async fn timeout_warnings(world: &World, [reader, handler]: [u32; 2], setting: &
 async fn check_approves_only_timeouts_that_fit_into_a_run() {
     let world = world(1).await;
     for (timeouts, setting, advice) in [
-        ([900, 900], "", "under half of the reader's 900 s: lower it"),
+        ([900, 900], "30000", "under half of the reader's 900 s: lower it"),
         ([900, 900], "900000", "under half of the reader's 900 s: lower it"),
         ([900, 450], "450000", "lower it, or raise the stack's Timeout"),
         ([900, 30], "900000", "set it to 30000"),
-        ([1_800, 450], "", "set it to 450000"),
+        ([1_800, 450], "30000", "set it to 450000"),
     ] {
         let warnings = timeout_warnings(&world, timeouts, setting).await;
         assert!(warnings.contains(advice) && warnings.lines().count() == 1, "{warnings}");
@@ -205,6 +205,24 @@ async fn check_approves_only_timeouts_that_fit_into_a_run() {
         let setting = (timeouts[1] * 1_000).to_string();
         assert_eq!(timeout_warnings(&world, timeouts, &setting).await, "");
     }
+}
+
+/// §calls-never-overlap
+#[tokio::test]
+async fn reader_and_check_refuse_a_handler_function_without_its_timeout() {
+    let world = world(1).await;
+    let missing = "LEASEHOLD_TARGET_TIMEOUT_MS is missing";
+    let tool = for_stack_with(&world, "LEASEHOLD_HANDLER", "lambda:worker").await;
+    tool.fails(CHECK, 2, missing).await;
+    tool.ok("--function reader status").await;
+    // A flag does not turn a Rust reader into one that lacks the timeout.
+    let of_rust = for_stack_with(&world, "LEASEHOLD_BATCH_SIZE", "1").await;
+    of_rust.ok(&format!("{CHECK} --handler lambda:worker")).await;
+
+    let settings = [("LEASEHOLD_HANDLER", "lambda:worker"), ("LEASEHOLD_TARGET_TIMEOUT_MS", "")];
+    let reader = Function::builder(binary()).envs(tool.0).envs(settings).spawn().await;
+    let error = reader.invoke(Invocation::default().within(secs(10))).await.unwrap_err();
+    assert!(error.message.contains(missing), "{error}");
 }
 
 #[tokio::test]

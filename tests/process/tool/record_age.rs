@@ -32,3 +32,17 @@ async fn check_warns_of_an_age_that_the_wait_for_a_read_would_reach() {
         assert_eq!(warnings(&tool, 604_800).await, "", "{name}");
     }
 }
+
+#[tokio::test]
+async fn check_warns_of_an_age_that_one_crash_would_reach() {
+    let world = world(1).await;
+    let lambda = serve(axum::Router::new().fallback(async || r#"{"Timeout": 50}"#)).await;
+    let of_rust = Tool::of(&world)
+        .with("AWS_ENDPOINT_URL_LAMBDA", lambda)
+        .with("LEASEHOLD_TARGET_TIMEOUT_MS", 50_000);
+    let tool = of_rust.clone().with("LEASEHOLD_HANDLER", "lambda:worker");
+    let text = warnings(&tool, 60).await;
+    assert!(text.contains("one crash stops a shard for 60 s"), "{text}");
+    assert_eq!(warnings(&tool, 61).await, "");
+    assert_eq!(warnings(&of_rust, 60).await, "");
+}

@@ -1,0 +1,36 @@
+//! `release` and `pause --wait` after a lease that may have left a call running (§calls-never-overlap).
+
+use aws_sdk_dynamodb::types::AttributeValue::{N, S};
+
+use super::*;
+use crate::processes::{now_ms, number};
+
+#[tokio::test]
+async fn release_keeps_the_expiry_and_pause_waits_for_the_call() {
+    let world = world(1).await;
+    let key = format!("{STREAM}:{SHARD}");
+    let with_timeout = |millis: i64| {
+        let tool = Tool::of(&world).with("LEASEHOLD_HANDLER", "lambda:worker");
+        tool.with("LEASEHOLD_TARGET_TIMEOUT_MS", millis)
+    };
+    let expiry = now_ms() - 1_000;
+    let lease = [("lease_owner", S("dead".into())), ("lease_expiry", N(expiry.to_string()))];
+    world.dynamo.put_row(TABLE, &key, lease.map(|(name, it)| (name.to_owned(), it)).into()).await;
+
+    // A wait for this timeout would outlast the test.
+    let slow = with_timeout(3_600_000);
+    slow.ok("release 0").await;
+    let row = world.dynamo.row(TABLE, &key).await.unwrap();
+    assert_eq!((row.get("lease_owner"), number(&row, "lease_expiry")), (None, Some(expiry)));
+    assert!(slow.ok("status").await.contains("1 shard: 1 free"));
+    slow.with("LEASEHOLD_TRANSACTION_TABLES", "totals").ok("pause --wait").await;
+
+    let end = now_ms() + 8_000;
+    let [out, notes] = with_timeout(end - expiry).run("pause --wait --timeout 1", 0).await;
+    assert!(
+        notes.contains("may have left a call") && out.ends_with("No shard is held.\n"),
+        "{notes}"
+    );
+    // The tool's clock follows the table's, which has whole seconds.
+    assert!(now_ms() >= end - 1_000);
+}
