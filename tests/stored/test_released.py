@@ -41,6 +41,20 @@ class ReleasedRow(unittest.TestCase):
         self.assertGreaterEqual(time.time(), expiry + 4)
         self.assertNotIn("lease_expiry", account.shard_row())
 
+    def test_a_pause_without_settings_waits_for_the_timeout_in_the_streams_row(self):
+        account = released(self)
+        account.load_rows("v15", "continued")
+        # This expiry is still ahead when the tool reads it, however slow the machine is.
+        account.dynamodb.update_item(
+            **SHARD_ROW,
+            UpdateExpression="SET lease_expiry = :later",
+            ExpressionAttributeValues={":later": {"N": str((int(time.time()) + 3600) * 1000)}},
+        )
+        result = account.run_tool("pause", "--wait")
+        # An expiry counts as one lease ahead at most.
+        self.assertIn("waiting 15 s", result.stderr)
+        self.assertEqual(result.returncode, 0, result.stderr)
+
 
 class Positions(unittest.TestCase):
     def test_a_file_that_names_its_table_is_restored(self):
