@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn advice_names_the_longer_window_and_the_present_one() {
         let advice = how_to_shorten_the_pause(PLAIN).unwrap();
-        assert!(advice.contains("InSeconds=5 ") && advice.ends_with("back to 2"), "{advice}");
+        assert!(advice.contains("InSeconds=5,") && advice.ends_with("back to 2"), "{advice}");
     }
 
     #[test]

@@ -88,13 +88,14 @@ async fn release_and_reset_keep_the_expiry_of_the_last_owner() {
     let expiry = site.crash(0).await;
     site.seize_and_free(None).await;
     assert_eq!(site.lease().await, (false, Some(expiry)));
-    site.reset(&[0], HORIZON).await.unwrap();
-    assert_eq!(site.lease().await, (false, Some(expiry)));
 
     site.take(0, "stuck").await;
     let expiry = site.table.now() + LEASE_DURATION;
     site.seize_and_free(Some(Duration::ZERO)).await;
     assert_eq!((site.lease().await, site.table.now()), ((false, Some(expiry)), expiry));
+
+    site.reset(&[0], HORIZON).await.unwrap();
+    assert_eq!(site.lease().await, (false, Some(expiry)));
 }
 
 #[seeded::test]
@@ -139,7 +140,7 @@ async fn resume_during_the_wait_fails_the_pause() {
 async fn reset_reopens_no_parent_during_a_left_call_of_its_child() {
     let site = Site::of_function().await;
     site.stream.split(&id(0));
-    site.reset(&[], LATEST).await.unwrap();
+    site.run_function().await;
     site.crash(1).await;
     assert_fails(site.reset(&[], HORIZON).await, Exit::Refused, "may be running");
     site.pause_and_wait().await.unwrap();
