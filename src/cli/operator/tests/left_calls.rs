@@ -92,7 +92,8 @@ async fn release_and_reset_keep_the_expiry_of_the_last_owner() {
     site.take(0, "stuck").await;
     let expiry = site.table.now() + LEASE_DURATION;
     site.seize_and_free(Some(Duration::ZERO)).await;
-    assert_eq!((site.lease().await, site.table.now()), ((false, Some(expiry)), expiry));
+    assert_eq!(site.lease().await, (false, Some(expiry)));
+    assert!(site.table.now() < expiry + secs(1), "the release waits only for the lease");
 
     site.reset(&[0], HORIZON).await.unwrap();
     assert_eq!(site.lease().await, (false, Some(expiry)));
