@@ -64,3 +64,13 @@ class Positions(unittest.TestCase):
         result = account.run_tool("reset", f"--restore={POSITIONS}", "--apply", "--yes")
         self.assertEqual(result.returncode, 0, result.stderr)
         self.assertEqual(run(account).handled, ["c"])
+
+    def test_its_counters_let_a_script_undo_a_rewind(self):
+        account = released(self)
+        saved = json.loads(account.run_tool("positions").stdout)
+        self.assertEqual(saved["counters"], json.loads(POSITIONS.read_text())["counters"])
+        rewind = ["reset", "--to=trim_horizon", "--apply"]
+        for command in ["pause"], rewind, ["reset", f"--restore={POSITIONS}", "--apply"]:
+            result = account.run_tool(*command)
+            self.assertEqual(result.returncode, 0, result.stderr)
+        self.assertIn("CANCELS the replay", result.stdout)

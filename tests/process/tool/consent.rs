@@ -106,6 +106,22 @@ async fn script_may_undo_a_rewind_only_while_nothing_can_be_lost() {
     assert_eq!(tool.run(&undo, 0).await[1], "");
     tool.ok("resume").await;
     assert_eq!(handled(&world).await, waiting);
+
+    // A rewind to a record is as harmless to undo.
+    tool.ok("pause").await;
+    let (_file, undo) = restoring(&tool.positions().await);
+    tool.ok(&format!("reset --shard 0 --after {} --apply", waiting[0])).await;
+    assert_eq!(tool.run(&undo, 0).await[1], "");
+
+    // A second rewind must not hide that a replay has begun since the positions were saved.
+    put(&world, 1).await;
+    let (_file, undo) = restoring(&tool.positions().await);
+    tool.ok(REWIND).await;
+    tool.ok("resume").await;
+    assert_eq!(handled(&world).await.len(), 7);
+    tool.ok("pause").await;
+    tool.ok(REWIND).await;
+    assert!(tool.refuses_a_script(&world, &undo).await.contains("CANCELS the replay"));
 }
 
 #[tokio::test]
