@@ -21,10 +21,10 @@ use aws_credential_types::provider::ProvideCredentials;
 use aws_smithy_types::retry::RetryConfig;
 use aws_smithy_types::timeout::TimeoutConfig;
 
-use super::credential_process::PROCESS_TIMEOUT;
 use super::sign_in;
 use crate::aws::reloading_credentials;
 use crate::cli::args::global::GlobalArguments;
+use crate::cli::operator::credentials::PROCESS_TIMEOUT;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::config::StreamRole;

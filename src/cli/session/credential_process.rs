@@ -11,13 +11,10 @@ use aws_credential_types::provider::{
 use tokio::sync::Mutex;
 
 use crate::aws::take_rejection;
-use crate::cli::operator::credentials::hold_retries;
+use crate::cli::operator::credentials::{PROCESS_TIMEOUT, hold_retries, set_process};
 use crate::cli::output::text::progress;
 use crate::environment::credentials::{LOAD_TIMEOUT, expiry};
 use crate::time::{Clock, SystemClock, with_reminders};
-
-/// The timeout for each load from a `credential_process`, which may ask for a code or open a browser.
-pub(super) const PROCESS_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Keys are renewed this long before they expire, as in the SDK's cache.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
@@ -48,7 +45,9 @@ impl CredentialProcess {
         self: &Arc<Self>,
         chain: SharedCredentialsProvider,
     ) -> SharedCredentialsProvider {
-        SharedCredentialsProvider::new(KeptKeys { process: self.clone(), chain })
+        let provider = SharedCredentialsProvider::new(KeptKeys { process: self.clone(), chain });
+        set_process(provider.clone());
+        provider
     }
 
     async fn credentials(&self, chain: &SharedCredentialsProvider) -> Provided {

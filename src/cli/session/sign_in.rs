@@ -6,8 +6,9 @@ use aws_config::profile::{Profile, ProfileSet};
 use aws_config::{Region, SdkConfig};
 use aws_smithy_runtime_api::client::http::SharedHttpClient;
 
-use super::credential_process::{CredentialProcess, PROCESS_TIMEOUT};
+use super::credential_process::CredentialProcess;
 use crate::aws::causes;
+use crate::cli::operator::credentials::PROCESS_TIMEOUT;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::environment::credentials::{LOAD_TIMEOUT, with_credentials};

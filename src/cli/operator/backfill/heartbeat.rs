@@ -12,7 +12,7 @@ use super::row::{BackfillRow, Phase};
 use super::spool::{self, SharedSpool};
 use super::store;
 use crate::cli::operator::delivery::Precondition;
-use crate::cli::operator::{Exit, StreamContext, ToolError};
+use crate::cli::operator::{Exit, StreamContext, ToolError, credentials};
 use crate::util::sync::lock;
 
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -34,8 +34,11 @@ pub(super) struct Unreplaced<'a> {
 impl Precondition for Unreplaced<'_> {
     async fn check(&self) -> Result<(), ToolError> {
         let Self { context, row } = self;
+        // Otherwise the call itself could start a prompt, after this check.
+        let has_keys = credentials::renew().await;
         // No process takes over from a recent heartbeat, so a steady delivery needs no read.
-        if row.heartbeat.is_some_and(|beat| context.store.now().since(beat) < INTERVAL) {
+        if has_keys && row.heartbeat.is_some_and(|beat| context.store.now().since(beat) < INTERVAL)
+        {
             return Ok(());
         }
         let stored = store::read_row(context).await?;

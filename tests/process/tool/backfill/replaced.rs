@@ -1,7 +1,7 @@
 //! A backfill that another replaces while its heartbeat has lapsed (§backfill-once).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
 
@@ -13,15 +13,25 @@ echo '{"Version":1,"AccessKeyId":"AKIA","SecretAccessKey":"secret","Expiration":
 
 #[tokio::test]
 async fn backfill_that_is_replaced_during_a_prompt_delivers_nothing_more() {
+    // A later call follows a write of the row, so nothing but that call would start the prompt.
+    tokio::join!(Box::pin(replace_after_call(0)), Box::pin(replace_after_call(1)));
+}
+
+/// The call with the index `throttled` is throttled, and its retry needs a prompt. Only later calls are counted.
+async fn replace_after_call(throttled: usize) {
     let folder = tempfile::tempdir().unwrap();
     let prompt = folder.path().join("prompt");
     let counted = Arc::new(AtomicUsize::new(0));
     let handler = {
         let prompt = prompt.clone();
         let counted = counted.clone();
-        let is_first_call = AtomicBool::new(true);
+        let calls = AtomicUsize::new(0);
         move |event: Value| {
-            if is_first_call.swap(false, Ordering::SeqCst) {
+            let call = calls.fetch_add(1, Ordering::SeqCst);
+            if call < throttled {
+                return Reply::ok(Value::Null);
+            }
+            if call == throttled {
                 std::fs::write(&prompt, "").unwrap();
                 return Reply::throttled();
             }
@@ -36,7 +46,11 @@ async fn backfill_that_is_replaced_during_a_prompt_delivers_nothing_more() {
     let config = folder.path().join("config");
     std::fs::write(&config, "[default]\ncredential_process = sh program\n").unwrap();
     std::fs::write(folder.path().join("program"), CREDENTIAL_PROCESS).unwrap();
-    let mut asking = orders.tool.clone().with("AWS_CONFIG_FILE", config.display());
+    let mut asking = orders
+        .tool
+        .clone()
+        .with("AWS_CONFIG_FILE", config.display())
+        .with("LEASEHOLD_BATCH_SIZE", 1);
     asking.0.retain(|(name, _)| !name.contains("ACCESS_KEY"));
     let errors = folder.path().join("errors");
     let printed = || std::fs::read_to_string(&errors).unwrap();
