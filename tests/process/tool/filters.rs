@@ -13,7 +13,7 @@ const NAN: &str = r#"{"n":1,"x":NaN}"#;
 
 /// A stream with one record that no pattern on `data` can read, and a file for its failure.
 struct Site {
-    _world: World,
+    world: World,
     tool: Tool,
     directory: tempfile::TempDir,
     delivered: Arc<Mutex<Vec<String>>>,
@@ -37,7 +37,7 @@ impl Site {
         .await;
         let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_LAMBDA", target.url());
         let directory = tempfile::tempdir().unwrap();
-        Self { _world: world, tool, directory, delivered, _target: target }
+        Self { world, tool, directory, delivered, _target: target }
     }
 
     fn file(&self) -> String {
@@ -70,6 +70,37 @@ impl Site {
     fn delivered(&self) -> Vec<String> {
         std::mem::take(&mut self.delivered.lock().unwrap())
     }
+}
+
+/// §redrive-not-overtaken
+#[tokio::test]
+async fn skip_that_ends_on_an_excluded_record_is_redriven_without_a_stop() {
+    let mut site = Site::start().await;
+    site.tool.ok("run --since 1h --no-follow -- true").await;
+    for payload in [r#"{"n":1}"#, r#"{"n":2}"#, r#"{"n":1,"last":true}"#] {
+        put(&site.world, payload.as_bytes()).await;
+    }
+    site.tool = site.filtering(ON_DATA);
+    let mut run = tokio::process::Command::from(site.tool.command("run -- false"));
+    run.env("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "false");
+    let mut run =
+        run.stderr(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let is_blocked = async || {
+        tokio::time::sleep(STATUS_PAUSE).await;
+        site.tool.ok("status").await.contains("BLOCKED")
+    };
+    wait::until("a blocked shard", is_blocked).await;
+    assert!(child::kill("TERM", run.id().unwrap()));
+    within("the end of the run", run.wait()).await.unwrap();
+
+    let [_, notices] =
+        site.tool.run(&format!("skip 0 --records 2 --output {}", site.file()), 0).await;
+    assert!(notices.contains("the first of 3 blocking records"), "{notices}");
+    let parking = site.tool.clone().with("LEASEHOLD_PARK_FAILING_KEYS", true);
+    let parking = parking.with("LEASEHOLD_ON_FAILURE", "arn:aws:sqs:us-east-1:123456789012:failed");
+    parking.ok(&format!("redrive --from {} --handler lambda:totals --apply", site.file())).await;
+    assert_eq!(site.delivered(), [r#"{"n":1}"#]);
+    assert_eq!(handled(&site.world).await.len(), 2, "the reader gets the excluded record again");
 }
 
 #[tokio::test]
