@@ -219,7 +219,7 @@ async fn only_the_image_of_a_tables_change_differs_after_its_edit() {
     std::fs::write(laptop.path("bare"), bare.to_string()).unwrap();
 
     laptop.edit_with_sed(r#"s/"S":"two"/"N":"2"/"#);
-    for from in ["failed", "bare --include-mapping"] {
+    for from in ["failed", "bare --include-mapping --yes"] {
         std::fs::remove_file(laptop.path("events")).unwrap();
         laptop.start(&format!("redrive --from {from} --edit --apply"), HANDLER).ends(0).await;
         assert_eq!(Value::from(laptop.delivered_entries()), expected, "{from}");
@@ -227,7 +227,7 @@ async fn only_the_image_of_a_tables_change_differs_after_its_edit() {
 
     // The rest of a redrive that stops has the same changes too.
     let handler = format!("test ! -e called && touch called && {HANDLER}");
-    for from in ["failed", "bare --include-mapping"] {
+    for from in ["failed", "bare --include-mapping --yes"] {
         std::fs::remove_file(laptop.path("events")).unwrap();
         let line = format!("redrive --from {from} --apply --batch-size 1");
         let [_, error] = laptop.start(&line, &handler).ends(1).await;

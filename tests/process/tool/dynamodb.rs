@@ -222,7 +222,8 @@ async fn a_mappings_batch_is_read_from_the_stream_that_it_names() {
     });
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, document.to_string()).unwrap();
-    let line = format!("redrive --from {} --include-mapping --apply -- cat", file.path().display());
+    let line =
+        format!("redrive --from {} --include-mapping --apply --yes -- cat", file.path().display());
     let event = tool.ok(&line).await;
     let source = format!(r#""eventSourceARN":"{}""#, table.stream_arn());
     assert!(event.contains("alice") && event.contains(&source), "{event}");

@@ -2,11 +2,13 @@
 //! they come before any batch is collected, because a question that is left open would hide a queue's messages.
 
 use super::RedriveArguments;
-use crate::cli::operator::ToolError;
+use super::apply::Applier;
 use crate::cli::operator::redrive::{HandlingSettings, RedriveSource, Unconfirmed, Worklist};
 use crate::cli::operator::survey::Survey;
-use crate::cli::output::text::{confirm, warn};
+use crate::cli::operator::{Exit, ToolError};
+use crate::cli::output::text::{confirm, count, is_confirmed, warn, warn_once};
 use crate::cli::overwrites;
+use crate::cli::session::Session;
 use crate::cli::target::Target;
 use crate::config::HandlerSetting;
 
@@ -38,6 +40,52 @@ pub(super) fn confirm_losses(
     // `--unconfirmed` is its own answer.
     warn(warning);
     Ok(())
+}
+
+/// Asks before the messages of Lambda's event source mapping reach a handler.
+pub(super) fn confirm_mapping(
+    arguments: &RedriveArguments,
+    target: &Target,
+) -> Result<(), ToolError> {
+    if !arguments.include_mapping || target.file().is_some() {
+        return Ok(());
+    }
+    warn(
+        "--include-mapping can deliver records TWICE: a message may be another function's, and its whole range is \
+         delivered UNFILTERED, also the records that other batches have handled; a dry run with --records lists them",
+    );
+    confirm("Include the mapping's batches?")
+}
+
+/// The warning if transactions are on, and a run gave batches up without a receipt.
+pub(super) fn unreceipted_warning(session: &Session, list: &Worklist) -> Option<String> {
+    // A mapping's batches and a trial's have their own questions.
+    let of_reader = list.batches.iter().filter(|it| !it.is_of_mapping && !it.is_of_local_run);
+    let batches = of_reader.filter(|batch| batch.receipt.is_none()).count();
+    (batches > 0 && session.transactions().is_on()).then(|| {
+        format!(
+            "{} without a receipt: redrives apply each once, but cannot tell whether a run committed the same \
+             records after a crash (see docs/exactly-once.md)",
+            count(batches, "batch")
+        )
+    })
+}
+
+/// Warns of batches without a receipt, and fails without consent to commit them.
+pub(super) fn confirm_unreceipted(applier: &Applier<'_>, list: &Worklist) -> Result<(), ToolError> {
+    let Some(warning) = unreceipted_warning(applier.session, list) else { return Ok(()) };
+    let is_answered =
+        is_confirmed() || Unconfirmed::from(applier.arguments.unconfirmed) == Unconfirmed::Apply;
+    if is_answered || applier.target.file().is_some() {
+        warn_once(warning);
+        return Ok(());
+    }
+    match applier.from {
+        RedriveSource::File(_) => warn_and_ask(warning, applier.arguments),
+        // A question would hide the messages that were collected.
+        RedriveSource::Destination(_) => Err(ToolError::new(Exit::Refused, warning)
+            .help("if your tables lack these records, --yes applies them")),
+    }
 }
 
 /// Asks if the options may leave a parked key's earlier batch behind. That includes an export or an edit, since nothing

@@ -9,7 +9,7 @@ use crate::cli::operator::redrive::{
     COUNT_LAG, Mode, Pass, Redrive, RedriveSource, Selection, StoreAccess,
 };
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{Exit, ToolError};
+use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::cli::output::text::{confirm, is_confirmed, warn, with_progress};
 use crate::cli::overwrites;
@@ -24,25 +24,31 @@ pub(in crate::cli) async fn confirm_release(
     survey: &Survey,
     key: &str,
 ) -> Result<(), ToolError> {
-    // A run goes on storing the key's records until it has noticed the pause.
-    let now = session.context()?.store.now();
-    let is_held = |shard: &str| survey.row(shard).is_some_and(|row| row.is_live(now));
-    let is_read = survey.pause == PauseState::Running
-        || survey.parked().into_iter().any(|(shard, parked)| parked == key && is_held(shard));
-
-    if is_read {
+    let context = session.context()?;
+    if is_read(context, survey, key) {
         warn(overwrites::release_warning());
-    } else if !is_confirmed()
-        && let Some(finding) = find_waiting(session, survey, key).await?
-    {
+    } else if is_confirmed() {
+        return Ok(());
+    } else if let Some(finding) = find_waiting(session, survey, key).await? {
         warn(format!(
             "the key's new records would OVERTAKE any that await a redrive, and {finding}"
         ));
+    } else if is_read(context, &survey.reread(context).await?, key) {
+        // The stream was resumed during the search, which can take over a minute.
+        warn(overwrites::release_warning());
     } else {
         return Ok(());
     }
     let _exit_on_signal = interrupt::exit_on_signal(|_| {}).await?;
     confirm(&format!("Release {key:?} anyway?"))
+}
+
+/// Whether a run may store more records of `key`. It goes on with that until it has noticed a pause.
+fn is_read(context: &StreamContext, survey: &Survey, key: &str) -> bool {
+    let now = context.store.now();
+    let is_held = |shard: &str| survey.row(shard).is_some_and(|row| row.is_live(now));
+    survey.pause == PauseState::Running
+        || survey.parked().into_iter().any(|(shard, parked)| parked == key && is_held(shard))
 }
 
 /// Returns the end of a warning, unless no record of `key` can be waiting.
@@ -107,7 +113,11 @@ async fn search(
         Some(format!("some may be among the unseen messages of {from}: redrive first"))
     } else {
         renamed::find(session, survey, list).map(|table| {
-            format!("some may wait in {from}: first redrive with --table {}", quoted(table.name))
+            format!(
+                "some may wait in {from}: first redrive with --table {}; if you have already redriven newer ones, \
+                 follow \"Overtaken records\" in docs/repairs.md",
+                quoted(table.name)
+            )
         })
     })
 }

@@ -1,5 +1,5 @@
 //! Finds the batches that this handler gave up before its lease table was renamed (§unpark-after-redrive). A redrive
-//! leaves them alone like those of another stack, so a release of their keys would overtake them.
+//! leaves them alone like those of another stack, so its own batches, or a release of their keys, would overtake them.
 
 use super::apply::Applier;
 use crate::cli::operator::redrive::Worklist;
@@ -19,7 +19,7 @@ pub(super) struct OtherTable<'a> {
     is_of_handler: bool,
 }
 
-/// The other table of batches that may be this handler's.
+/// The other table of batches that may be this handler's. One with older batches than ours is preferred.
 pub(super) fn find<'a>(
     session: &Session,
     survey: &Survey,
@@ -36,26 +36,32 @@ pub(super) fn find<'a>(
         Some(arn) => own.iter().any(|handler| handler.may_be(arn)),
         None => !has_function,
     });
-    let (name, function) = tables.max_by_key(|(_, function)| function.is_some())?;
+    let (name, function) =
+        tables.max_by_key(|(name, function)| (function.is_some(), list.is_preceded_by(name)))?;
     Some(OtherTable { name, is_of_handler: function.is_some() })
 }
 
-/// Fails if the command has `--unpark`, and such batches were found.
+/// Fails if such batches were found, and the command would release their keys, or deliver newer records first.
 pub(super) fn require_no_batches(applier: &Applier<'_>, list: &Worklist) -> Result<(), ToolError> {
-    if !applier.arguments.unpark {
-        return Ok(());
-    }
     let Some(OtherTable { name, is_of_handler }) = find(applier.session, applier.survey, list)
     else {
         return Ok(());
     };
-    if !is_of_handler && is_confirmed() {
+    let unparks = applier.arguments.unpark;
+    // Without parking, no order is promised. A file target only moves the records.
+    let overtakes = applier.has_parking()
+        && applier.target.file().is_none()
+        && !list.batches.is_empty()
+        && list.is_preceded_by(name);
+    let can_be_confirmed = !(unparks && is_of_handler);
+    if !(unparks || overtakes) || (can_be_confirmed && is_confirmed()) {
         return Ok(());
     }
 
     let has = if is_of_handler { "also has" } else { "may also have" };
+    let cause = if unparks { "--unpark" } else { "this redrive" };
     let text = format!(
-        "this handler {has} batches of the lease table {name}, which --unpark would OVERTAKE"
+        "this handler {has} batches of the lease table {name}, which {cause} would OVERTAKE"
     );
     let redrive = Hint::new("redrive")
         .option("--table", name)
@@ -66,7 +72,8 @@ pub(super) fn require_no_batches(applier: &Applier<'_>, list: &Worklist) -> Resu
          docs/reference/rare-cases.md"
     ));
     Err(match is_of_handler {
-        true => refusal.help("if it is the newer one, leave --unpark out"),
+        true if unparks => refusal.help("if it is the newer one, leave --unpark out"),
+        true => refusal,
         false => refusal.help("if it is another stack's, --yes leaves its batches alone"),
     })
 }

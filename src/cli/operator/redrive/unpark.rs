@@ -169,7 +169,7 @@ impl<'a> Unpark<'a> {
     ) -> Result<bool, ToolError> {
         let work = async {
             redrive.collect().await?;
-            // A batch without a parked key is a reason too: a key is stored only with its shard's next renewal.
+            // A batch without a parked key is a reason too: a running reader may have parked its key since the survey.
             let is_needed = is_needed || !redrive.list.batches.is_empty();
             if is_needed {
                 (self.on_step)(UnparkStep::AwaitingCounts);

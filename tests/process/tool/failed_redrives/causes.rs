@@ -42,7 +42,10 @@ impl Incident {
     async fn fail_by(&self, cause: Cause, from: &str, code: i32) -> String {
         let wrong = if cause == Cause::WrongRecord { &[7][..] } else { &[] };
         BATCHES.iter().for_each(|numbers| self.store(&self.batch(0, numbers, wrong)));
-        let line = &format!("leasehold redrive {from} --apply --batch-size 2");
+        // These batches have no receipts.
+        let has_transactions = self.tool.0.iter().any(|(name, _)| name.contains("TRANSACTION"));
+        let consent = if has_transactions { " --yes" } else { "" };
+        let line = &format!("leasehold redrive {from} --apply --batch-size 2{consent}");
         let event = async {
             match cause {
                 Cause::CtrlC => self.press_ctrl_c().await,
@@ -160,7 +163,9 @@ async fn with_transactions_the_same_source_continues_without_repeats() {
         assert!(!error.contains("may repeat") && !error.contains("timeout"), "{error}");
         assert!(advised(&error, help).contains(from), "{error}");
         incident.recover(&error);
-        incident.run(advised(&error, help), 0).await;
+        // The advice to edit leaves `--yes` out.
+        let line = advised(&error, help).replace(" --yes", "");
+        incident.run(&format!("{line} --yes"), 0).await;
         incident.assert_right(&error).await;
     }
 }

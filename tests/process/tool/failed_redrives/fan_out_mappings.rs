@@ -11,7 +11,7 @@ const TRANSACTIONS: &str = "LEASEHOLD_TRANSACTION_TABLES";
 const TABLES: [&str; 2] = ["", "lists"];
 
 fn redrive(options: &str) -> String {
-    format!("leasehold redrive --include-mapping {options}")
+    format!("leasehold redrive --include-mapping --yes {options}")
 }
 
 fn consumer_of(stream_arn: &str) -> String {
@@ -123,7 +123,7 @@ async fn wrong_user_record_of_a_range_is_kept_alone_and_can_be_edited() {
         let incident = ranges(tables, "2?").await;
         incident.run(&redrive(&format!("{QUEUE} --apply --keep-going --batch-size 1")), 1).await;
         assert_eq!(incident.applied().await, [1, 3, 4, 5]);
-        incident.run(&redrive(&format!("{QUEUE} --edit --apply --yes")), 0).await;
+        incident.run(&redrive(&format!("{QUEUE} --edit --apply")), 0).await;
         assert_eq!(incident.applied().await, [1, 3, 4, 5, 2]);
     }
 }
@@ -164,7 +164,9 @@ async fn saved_rest_keeps_a_part_that_equals_an_applied_one() {
     }
     let error = incident.run(&redrive(&format!("{FILE} --apply --batch-size 1")), 1).await;
     assert_eq!(incident.applied().await, [1, 1]);
-    incident.run(advised(&error, "correct it"), 0).await;
+    let correction = advised(&error, "correct it");
+    assert!(correction.contains("--edit") && !correction.contains("--yes"), "{correction}");
+    incident.run(&format!("{correction} --yes"), 0).await;
     assert_eq!(incident.applied().await, [1, 1, 2, 3, 1]);
 }
 
@@ -207,7 +209,7 @@ async fn kept_records_of_equal_parts_stay_apart() {
         (0..2).for_each(|_| incident.store_part(&incident.consumer(), &["1", "2?", "3"]));
         incident.run(&redrive(&format!("{QUEUE} --apply --keep-going --batch-size 1")), 1).await;
         assert_eq!(incident.applied().await, [1, 3, 1, 3]);
-        incident.run(&redrive(&format!("{QUEUE} --edit --apply --yes")), 0).await;
+        incident.run(&redrive(&format!("{QUEUE} --edit --apply")), 0).await;
         assert_eq!(incident.applied().await, [1, 3, 1, 3, 2, 2]);
     }
 }
@@ -220,7 +222,7 @@ async fn kept_records_are_shown_and_delivered_in_the_order_of_their_parts() {
     incident.run(&redrive(&format!("{QUEUE} --apply --keep-going --batch-size 1")), 1).await;
 
     let incident = incident.editing_with("s/^1: 2?/1: 2/; s/^2: 3?/2: 3/");
-    incident.run(&redrive(&format!("{QUEUE} --edit --apply --yes")), 0).await;
+    incident.run(&redrive(&format!("{QUEUE} --edit --apply")), 0).await;
     assert_eq!(incident.applied().await, [1, 4, 2, 3]);
 }
 
@@ -229,7 +231,7 @@ async fn edit_of_one_part_leaves_an_equal_one_alone() {
     for (script, expected) in [("/^2: /d", &[1, 1, 2][..]), ("s/^4: 2/4: 9/", &[1, 2, 1, 9])] {
         let incident = Incident::start(1).await.editing_with(script);
         (0..2).for_each(|_| incident.store_part(&incident.consumer(), &[1, 2]));
-        incident.run(&redrive(&format!("{FILE} --edit --apply --yes")), 0).await;
+        incident.run(&redrive(&format!("{FILE} --edit --apply")), 0).await;
         assert_eq!(incident.applied().await, expected, "{}", incident.printed());
     }
 }

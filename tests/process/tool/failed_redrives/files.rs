@@ -193,7 +193,7 @@ async fn success_warns_of_a_second_redrive_unless_transactions_are_on() {
     ] {
         let incident = Incident::start(1).await.with("LEASEHOLD_TRANSACTION_TABLES", tables);
         incident.store(&incident.batch(0, &[1, 2], &[]));
-        incident.run(APPLY, 0).await;
+        incident.run(&format!("{APPLY} --yes"), 0).await;
         assert!(incident.printed().ends_with(ending), "{}", incident.printed());
     }
 }
@@ -205,7 +205,7 @@ async fn success_after_an_edit_warns_of_both_files_unless_transactions_are_on() 
     for tables in ["", "lists"] {
         let incident = Incident::start(1).await.with("LEASEHOLD_TRANSACTION_TABLES", tables);
         incident.store(&incident.batch(0, &[1, 2], &[2]));
-        incident.run(&format!("{APPLY} --edit"), 0).await;
+        incident.run(&format!("{APPLY} --edit --yes"), 0).await;
         let printed = incident.printed();
         assert_eq!(printed.contains(warning), tables.is_empty(), "{printed}");
     }

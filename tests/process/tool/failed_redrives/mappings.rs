@@ -7,8 +7,8 @@ use super::*;
 
 pub(super) const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function";
 const DRY_RUN: &str = "redrive --include-mapping";
-const APPLY: &str = "leasehold redrive --include-mapping --apply";
-const EDIT: &str = "leasehold redrive --include-mapping --edit --apply";
+const APPLY: &str = "leasehold redrive --include-mapping --apply --yes";
+const EDIT: &str = "leasehold redrive --include-mapping --edit --apply --yes";
 pub(super) const EDITOR_OPENS: &str = "Waiting for the editor";
 const WARNING: &str = "DELIVERS them";
 
@@ -55,7 +55,7 @@ async fn advised_skips_leave_the_other_functions_batches() {
         serde_json::from_str(&incident.tool.ok(&format!("{DRY_RUN} --json")).await).unwrap();
     assert_eq!(report["batches"][3]["function"], format!("{FUNCTION}:billing:7"));
 
-    let refusal = incident.run(&format!("{APPLY} --yes"), 5).await;
+    let refusal = incident.run(APPLY, 5).await;
     assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
     let skips = |function: &str| {
         let help = refusal.lines().find(|line| line.contains(function)).unwrap();
@@ -93,7 +93,7 @@ async fn advice_for_a_renamed_handler_keeps_the_order() {
 
     let plan = incident.tool.ok(DRY_RUN).await;
     let unnamed = plan.lines().find_map(|row| row.strip_suffix(" -")?.split_whitespace().last());
-    incident.run(&format!("{APPLY} --yes --skip 2 --skip {}", unnamed.expect(&plan)), 0).await;
+    incident.run(&format!("{APPLY} --skip 2 --skip {}", unnamed.expect(&plan)), 0).await;
     incident.run(APPLY, 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3]);
 }
@@ -103,7 +103,7 @@ async fn advised_repair_of_parked_keys_takes_no_skipped_batch() {
     let incident = failures_of(&[Some("worker"), Some("billing")]).await;
     let parked = [("parked".to_owned(), AttributeValue::Ss(vec!["key".into()]))];
     incident.world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), parked.into()).await;
-    incident.run(&format!("{APPLY} --skip 2 --yes"), 0).await;
+    incident.run(&format!("{APPLY} --skip 2"), 0).await;
 
     let printed = incident.printed();
     let repair = printed.split('`').find(|part| part.starts_with("leasehold redrive"));
@@ -126,7 +126,7 @@ async fn refusal_of_unpark_advises_no_skip() {
 }
 
 #[tokio::test]
-async fn one_function_needs_yes_unless_it_is_the_handler() {
+async fn script_needs_yes_and_is_warned_of_another_function() {
     let incident = failures_of(&[]).await;
     for (function, handler, warns) in [
         (Some("billing"), "", true),
@@ -135,24 +135,24 @@ async fn one_function_needs_yes_unless_it_is_the_handler() {
         (Some("worker"), "--handler lambda:999999999999:function:worker", true),
         (Some("worker:3"), "--handler lambda:worker:live", false),
         (None, "-- cat", false),
+        (Some("billing"), FILE, false),
     ] {
         give_up(&incident, 1, function).await;
-        incident.run(&format!("{APPLY} {handler}"), if warns { 5 } else { 0 }).await;
-        if warns {
-            assert!(
-                incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty()
-            );
-            incident.run(&format!("{APPLY} --yes {handler}"), 0).await;
-        }
+        let before = incident.applied().await;
+        incident.run(&format!("leasehold {DRY_RUN} --apply {handler}"), 5).await;
+        assert_eq!(incident.applied().await, before);
+        assert!(incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty());
+
+        incident.run(&format!("{APPLY} {handler}"), 0).await;
         assert_eq!(incident.printed().contains(WARNING), warns, "{}", incident.printed());
-        assert!(incident.storage().documents.is_empty());
+        assert_eq!(incident.storage().documents.is_empty(), handler != FILE);
     }
 }
 
 #[tokio::test]
 async fn files_and_exports_only_name_the_functions() {
     let incident = failures_of(&[Some("worker"), Some("billing")]).await.editing_with("s/2$/20/");
-    for options in ["--export copy", "--from skipped --apply", "--from skipped --edit"] {
+    for options in ["--export copy", "--from skipped --apply --yes", "--from skipped --edit"] {
         incident.run(&format!("leasehold {DRY_RUN} {options}"), 0).await;
         let printed = incident.printed();
         for function in ["worker", "billing"] {
@@ -168,7 +168,7 @@ async fn files_and_exports_only_name_the_functions() {
 async fn several_functions_are_refused_before_the_editor_opens() {
     let incident =
         failures_of(&[Some("worker"), Some("billing")]).await.editing_with("s/: 1$/: 10/");
-    let refusal = incident.run(&format!("{EDIT} --yes"), 5).await;
+    let refusal = incident.run(EDIT, 5).await;
     assert!(refusal.contains("with --skip 2"), "{refusal}");
     assert!(!incident.printed().contains(EDITOR_OPENS) && incident.storage().hidden.is_empty());
 
@@ -180,9 +180,9 @@ async fn several_functions_are_refused_before_the_editor_opens() {
 #[tokio::test]
 async fn script_is_warned_once_before_the_editor_opens() {
     let incident = failures_of(&[Some("old-worker")]).await.editing_with("s/: 1$/: 10/");
-    incident.run(EDIT, 5).await;
+    incident.run(&EDIT.replace(" --yes", ""), 5).await;
     assert!(!incident.printed().contains(EDITOR_OPENS), "{}", incident.printed());
-    incident.run(&format!("{EDIT} --yes"), 0).await;
+    incident.run(EDIT, 0).await;
     let printed = incident.printed();
     let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
     assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");
@@ -208,7 +208,7 @@ async fn batch_that_arrives_during_the_edit_is_refused() {
     }
 }
 
-/// Runs a `line` on a terminal, types `keys` at the question after `meanwhile`, and returns the exit code.
+/// Runs a `line` on a terminal without its `--yes`, types `keys` at the question after `meanwhile`, and returns the exit code.
 pub(super) async fn answer(
     incident: &Incident,
     line: &str,
@@ -220,9 +220,13 @@ pub(super) async fn answer(
     command
         .envs(incident.tool.0.clone())
         .args(["-c", crate::command_line::ON_TERMINAL])
-        .args(line.split(' '));
+        .args(line.split(' ').filter(|word| *word != "--yes"));
     let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut screen = process.stdout.take().unwrap();
+    if line.contains("--include-mapping") {
+        // That option's own question comes first.
+        process.stdin.as_mut().unwrap().write_all(b"y\n").await.unwrap();
+    }
     let mut shown = Vec::new();
     while !String::from_utf8_lossy(&shown).contains("Redrive anyway?") {
         let read = within("the question", screen.read_buf(&mut shown)).await.unwrap();

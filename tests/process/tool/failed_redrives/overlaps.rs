@@ -2,7 +2,7 @@
 
 use super::*;
 
-const APPLY: &str = "leasehold redrive --include-mapping --apply";
+const APPLY: &str = "leasehold redrive --include-mapping --apply --yes";
 
 /// A mapping has given up these ranges of the records 1, 2 and 3. The handler fails on the record 3.
 async fn given_up(ranges: [[usize; 2]; 3]) -> Incident {
@@ -41,4 +41,22 @@ async fn batches_before_a_separate_range_are_deleted() {
     let incident = given_up([[1, 2], [1, 1], [3, 3]]).await;
     incident.run(APPLY, 1).await;
     assert_eq!(Vec::from_iter(incident.storage().documents.keys().copied()), [3]);
+}
+
+#[tokio::test]
+async fn readers_batch_without_a_receipt_needs_yes() {
+    for from in [QUEUE, FILE] {
+        let incident = Incident::start(1).await.with("LEASEHOLD_TRANSACTION_TABLES", "lists");
+        incident.store(&incident.batch(0, &[1], &[]));
+        let line = format!("leasehold redrive {from} --apply");
+        let error = incident.run(&line, 5).await;
+        assert!(
+            incident.printed().contains("1 batch without a receipt") && error.contains("--yes"),
+            "{error}"
+        );
+        assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
+
+        incident.run(&format!("{line} --yes"), 0).await;
+        assert_eq!(incident.applied().await, [1]);
+    }
 }

@@ -18,8 +18,9 @@ async fn redrive_printing(incident: &Incident, output: &str, code: i32) -> Strin
     incident.storage().documents.clear();
     incident.store(&incident.batch(0, &[1], &[]));
     std::fs::write(incident.folder.path().join("output"), output).unwrap();
-    let error =
-        incident.run("leasehold redrive --apply -- sh -c 'cat >/dev/null; cat output'", code).await;
+    let error = incident
+        .run("leasehold redrive --apply --yes -- sh -c 'cat >/dev/null; cat output'", code)
+        .await;
     assert_eq!(incident.storage().documents.is_empty(), code == 0, "{output}\n{error}");
     error
 }
@@ -30,7 +31,7 @@ async fn program_that_reads_no_batch_is_rejected() {
         let incident = with_bare_handler().await.with("LEASEHOLD_TRANSACTION_TABLES", tables);
         for from in [QUEUE, BUCKET, FILE] {
             for options in ["", "--keep-going", "--concurrency 2"] {
-                let line = format!("leasehold redrive {from} --apply {options} -- sh app.py");
+                let line = format!("leasehold redrive {from} --apply --yes {options} -- sh app.py");
                 let error = incident.run(&line, 2).await;
                 assert!(error.contains("use --runtime with"), "{error}");
                 for misleading in ["interrupted", "may repeat", "continue with"] {

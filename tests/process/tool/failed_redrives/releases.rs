@@ -3,9 +3,10 @@
 
 use aws_sdk_dynamodb::types::AttributeValue;
 
-use super::mappings::FUNCTION;
 use super::*;
 
+/// In the stream's account, where the tool looks for a handler that is given by name.
+const FUNCTION: &str = "arn:aws:lambda:us-east-1:000000000000:function";
 const ROW: &str = "orders:shardId-000000000000";
 
 /// The stream is paused, with the parked keys `key` and `idle`.
@@ -66,6 +67,7 @@ async fn release_asks_if_it_cannot_rule_waiting_records_out() {
 
     store_in_old_table(&incident, Some("worker"));
     assert_release_asks(&incident.tool, "first redrive with --table old").await;
+    assert_release_asks(&incident.tool, "Overtaken records").await;
     incident.storage().documents.clear();
 
     let free = incident.world.dynamo.row(TABLE, ROW).await.unwrap();
@@ -80,6 +82,42 @@ async fn release_asks_if_it_cannot_rule_waiting_records_out() {
     incident.world.dynamo.put_row(TABLE, ROW, free).await;
     incident.tool.ok("parked --release key").await;
     assert!(!is_parked(&incident, "key").await);
+}
+
+#[tokio::test]
+async fn release_asks_if_the_stream_is_resumed_during_its_search() {
+    let incident = paused().await.with("LEASEHOLD_ON_FAILURE", QUEUE.trim_start_matches("--from "));
+    let queue = FaultProxy::start(&serve_storage(incident.storage.clone()).await).await;
+    let gate = Gate::new();
+    let search = queue.rule(Rule::on("ReceiveMessage").nth(1).hold_reply(&gate));
+    let resume = async {
+        search.hit(1).await;
+        incident.tool.ok("resume").await;
+        gate.open();
+    };
+    let tool = incident.tool.clone().with("AWS_ENDPOINT_URL_SQS", queue.url());
+    tokio::join!(assert_release_asks(&tool, "pause --wait"), resume);
+    assert!(is_parked(&incident, "key").await);
+}
+
+#[tokio::test]
+async fn redrive_waits_for_the_older_batches_of_a_renamed_table() {
+    let incident = paused().await.with("LEASEHOLD_ON_FAILURE", QUEUE.trim_start_matches("--from "));
+    let incident = incident.with("LEASEHOLD_PARK_FAILING_KEYS", "true");
+    incident.world.dynamo.create_lease_table("old").await;
+    store_in_old_table(&incident, Some("worker"));
+    incident.store(&FailedBatch {
+        function: Some(format!("{FUNCTION}:worker").into()),
+        table: Some(TABLE.into()),
+        at: leasehold::time::Timestamp::from_secs(60),
+        ..incident.batch(0, &[2], &[])
+    });
+
+    let error = incident.run("leasehold redrive --apply", 5).await;
+    incident.run(advised(&error, "older table"), 0).await;
+    incident.run("leasehold redrive --apply", 0).await;
+    incident.tool.ok("parked --release key").await;
+    assert_eq!(incident.applied().await, [1, 2]);
 }
 
 #[tokio::test]

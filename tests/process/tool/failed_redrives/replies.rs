@@ -47,7 +47,7 @@ async fn server_error_or_error_document_keeps_the_batch() {
 async fn misplaced_failure_beside_writes_commits_nothing() {
     let reply = json!({ "TransactItems": [], "batchItemFailure": [{ "itemIdentifier": "2" }] });
     let incident = replying(reply).await.with("LEASEHOLD_TRANSACTION_TABLES", "lists");
-    let error = incident.run(APPLY, 1).await;
+    let error = incident.run(&format!("{APPLY} --yes"), 1).await;
     assert!(error.contains("a transaction covers all records"), "{error}");
     assert_eq!(incident.storage().documents.len(), 1);
 }

@@ -85,7 +85,7 @@ async fn with_transactions_a_retry_names_no_batch() {
     let incident = Incident::with_two_batches().await.with("LEASEHOLD_TRANSACTION_TABLES", "lists");
     let mut once = Some((0, outage()));
     incident.fail_calls(move |_| once.take());
-    incident.run(APPLY, 0).await;
+    incident.run(&format!("{APPLY} --yes"), 0).await;
     assert!(incident.named_batches().is_empty(), "{}", incident.printed());
     assert_eq!(incident.applied().await, [1, 2, 3, 4, 5]);
 }
