@@ -228,6 +228,25 @@ async fn a_refusal_is_neither_retried_nor_an_attempt() {
     }
 }
 
+/// §calls-never-overlap
+#[seeded::test]
+async fn server_error_without_a_cause_waits_for_the_timeout() {
+    for (answer, waited) in [
+        (refusal(500, "ServiceException"), 62),
+        (answer(504, &[], "<html>"), 62),
+        (refusal(502, "EFSIOException"), 0),
+        (refusal(429, "TooManyRequestsException"), 0),
+        (answer(502, &[("x-amz-function-error", "Unhandled")], "{}"), 0),
+    ] {
+        let timeout = Some(Duration::from_secs(60));
+        let options = LambdaTargetOptions { timeout, ..LambdaTargetOptions::default() };
+        let function = MockFunction::responding(vec![answer], options);
+        let began = Instant::now();
+        let error = error_of(&function).await;
+        assert_eq!(began.elapsed().as_secs(), waited, "{error:?}");
+    }
+}
+
 /// §sign-again
 #[seeded::test]
 async fn a_rejected_signature_is_retried_and_never_an_attempt() {
