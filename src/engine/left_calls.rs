@@ -85,7 +85,9 @@ impl HeldShard {
     /// Whether an earlier owner may have crashed since the last call. One that releases the shard during its wait has
     /// made no call, so it passes the crash on. Otherwise short runs would never find a record that kills them.
     pub(super) fn may_follow_crash(&self, taken: &Taken) -> bool {
-        let is_passed_on = |row: &Row| row.owner.is_none() && row.expiry.is_some();
+        // A reset keeps the expiry, but its replay starts with other records.
+        let is_passed_on =
+            |row: &Row| row.owner.is_none() && row.expiry.is_some() && !row.is_newly_reset();
         let was_passed_on = taken.lease.replaced.as_deref().is_some_and(is_passed_on);
         taken.had_expired || (was_passed_on && self.can_leave_calls())
     }

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold::lease::{Change, Checkpoint, Edit, LEASE_DURATION, LeaseStore, MemoryLeaseStore};
+use leasehold::lease::{
+    Change, Checkpoint, Edit, LEASE_DURATION, LeaseStore, MemoryLeaseStore, Value,
+};
 use leasehold::time::Timestamp;
 use leasehold::{
     Batch, Broker, CancellationToken, Handled, Handler, HandlerError, Position, Run, Subscription,
@@ -382,4 +384,34 @@ async fn release_during_the_wait_passes_the_crash_on() {
     timeout(secs(20), target.broker().run(Run::until_stopped())).await.unwrap_err();
     let attempts = target.scene.table.row(&target.shard()).await.progress().attempts;
     assert_eq!((target.calls().len(), attempts.map(|it| it.unended)), (1, Some(1)));
+}
+
+#[seeded::test]
+async fn replay_after_a_crash_waits_and_starts_no_recovery() {
+    let target = Target::new().hanging(|_| true);
+    let expiry = target.crash().await;
+    let start_at = Edit::Set(Timestamp::from_secs(0));
+    let reset = Change { owner: Edit::Remove, start_at, since: Edit::Remove, ..Change::default() };
+    target.scene.table.edit_held_row(&target.shard(), reset).await;
+
+    timeout(secs(35), target.broker().run(Run::until_stopped())).await.unwrap_err();
+    target.assert_called_at(0, expiry + TIMEOUT);
+    let attempts = target.scene.table.row(&target.shard()).await.progress().attempts;
+    assert_eq!(attempts.unwrap_or_default().unended, 0);
+}
+
+#[seeded::test]
+async fn lanes_count_no_crash_after_a_release_during_a_call() {
+    let target = Target::new();
+    let with_lanes = || subscription().parallelization_factor(10.try_into().unwrap());
+    // Positions need a checkpoint.
+    target.serve(with_lanes(), sleep(secs(1))).await;
+    target.scene.put(&target.shard(), ["b"]);
+    target.hanging(|_| true).serve(with_lanes(), sleep(secs(1))).await;
+    assert!(target.expiry().await.is_some());
+
+    target.serve(with_lanes(), sleep(secs(30))).await;
+    assert_eq!(target.calls().len(), 3);
+    let lanes = target.scene.table.attribute(&target.shard(), "lanes").await;
+    assert!(!matches!(&lanes, Some(Value::Map(it)) if it.contains_key("crashes")), "{lanes:?}");
 }

@@ -129,8 +129,12 @@ impl CrashTracker {
         let is_searching =
             stored.unended > 0 || (stored.tries == 0 && policy.may_have_halved(stored));
         if stores_positions && !is_extended && !is_searching {
-            // The crash is recent from now, since the wait for the last owner's calls may have taken minutes.
-            lock(&shard.crashes).recovering_at = Some(Instant::now());
+            // A crash is recent from now, since the wait for the last owner's calls may have taken minutes. If the row
+            // counts none, that owner has only released the shard during a call.
+            let mut crashes = lock(&shard.crashes);
+            if crashes.follows_crash {
+                crashes.recovering_at = Some(Instant::now());
+            }
             return None;
         }
 
