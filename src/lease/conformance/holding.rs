@@ -19,7 +19,9 @@ super::rules![
     a_checkpoint_leaves_the_expiry_as_it_is:
         "Storing a checkpoint without renewing must leave the expiry unchanged.",
     a_release_clears_the_owner_and_keeps_the_checkpoint:
-        "A release must remove the owner, the expiry and the planned release, and keep the checkpoint.",
+        "An ordinary release must remove the owner, the expiry and the planned release, and keep the checkpoint.",
+    a_release_can_leave_an_expiry:
+        "A row must keep an expiry without an owner, and be free to acquire before that time.",
     a_release_stores_the_last_checkpoint_in_the_same_write:
         "A release must store the final checkpoint in the same write.",
     a_shard_that_has_failed_says_so_until_it_is_taken:
@@ -136,6 +138,17 @@ async fn a_release_clears_the_owner_and_keeps_the_checkpoint(bench: &Bench) -> C
     };
     same("the released row", &row, &expected)?;
     same("the row as it is read", bench.row().await?, expected)
+}
+
+async fn a_release_can_leave_an_expiry(bench: &Bench) -> CaseResult {
+    let mut lease = bench.take(&owner("me")).await?.lease;
+    let expiry = Some(bench.store.now() + LEASE_DURATION);
+    lease.expiry_to_leave = expiry;
+    kept(bench.store.release(&mut lease, &OwnerProgress::default()).await?)?;
+    let row = bench.row().await?;
+    same("the released row's owner and expiry", (row.owner, row.expiry), (None, expiry))?;
+    let taken = bench.take(&owner("next")).await?;
+    same("the next owner", taken.row.owner, Some(owner("next")))
 }
 
 async fn a_release_stores_the_last_checkpoint_in_the_same_write(bench: &Bench) -> CaseResult {
