@@ -124,7 +124,6 @@ fn a_setting_must_be_valid_only_where_it_is_used() {
     assert_eq!(
         using(&[HANDLER, TARGET_TIMEOUT]),
         [
-            "release 0 --force",
             "redrive --from -",
             "redrive --from - -- cat",
             "redrive --from - --edit -- cat",
@@ -137,7 +136,7 @@ fn a_setting_must_be_valid_only_where_it_is_used() {
         using(&[HANDLER, TARGET_TIMEOUT, ON_FAILURE]),
         ["redrive", "redrive --apply --handler count", "redrive -- cat", "check"]
     );
-    assert_eq!(using(&[]).len(), 13);
+    assert_eq!(using(&[]).len(), 14);
 }
 
 #[test]

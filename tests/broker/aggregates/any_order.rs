@@ -314,7 +314,9 @@ fn check_outcome(
             // keys wait for the rest of their batch. The next run then rereads the key's earlier
             // records and parks them too, although they were already handled or given up.
             reported.remove("KeyParked");
-            reported.extend(due.iter().filter(|due| reasons.contains(*due)));
+            // A key is parked before its record is written, so an interrupted write loses the record's own reason.
+            let is_stored = |due: &&&str| reasons.contains(**due) || reasons.contains("KeyParked");
+            reported.extend(due.iter().filter(is_stored));
         }
         prop_assert_eq!(reported, due, "{:?}: {:?}", place, reasons);
         match reason {

@@ -81,6 +81,10 @@ impl Incident {
         let incident = Self { lanes, documents: Arc::default() };
         let hangs = move |it: &Record| number_of(it) >= KEYS + lane_of(it, count) * 60 / count;
         incident.own(reason, 1, hangs, end).await;
+        if end == End::Crash {
+            // Recovery, whose batches mix the lanes, starts after a second crash.
+            incident.own(reason, 1, |_| true, end).await;
+        }
         incident
     }
 
