@@ -177,7 +177,8 @@ async fn halving_continues_in_the_next_run() {
     let stage = Stage::with(0..1_000);
     let broker =
         stage.broker(stage.without_retries().batch_size(1_000), stage.function(0, TIMEOUT));
-    let _ = broker.run(Run::lasting(Duration::from_secs(1))).await;
+    // The function's timeout of 3 s leaves a second for calls.
+    let _ = broker.run(Run::lasting(Duration::from_secs(4))).await;
     let earlier = stage.calls();
     let last = *earlier.last().unwrap();
     assert!((2..1_000).contains(&last), "{earlier:?}");
