@@ -46,7 +46,7 @@ pub(super) struct FunctionLabel<'a> {
     pub(super) region: Option<&'a str>,
 }
 
-/// Lambda did not start the function, so this is not an attempt.
+/// Lambda reports no result of the function, so this is not an attempt.
 pub(super) fn refused(
     function: FunctionLabel<'_>,
     refusal: Refusal,
@@ -70,9 +70,7 @@ pub(super) fn refused(
         Refusal::Throttled => format!(
             "the function {name} {THROTTLED_BY_LAMBDA} or the account's quota, or hold fewer shards"
         ),
-        Refusal::Transient => format!(
-            "the function {name} in {region} is temporarily unavailable, and was not started"
-        ),
+        Refusal::Transient => format!("the function {name} in {region} is temporarily unavailable"),
         Refusal::Target => format!("the function {name} in {region} {CANNOT_BE_STARTED}"),
         Refusal::TooLarge => {
             format!("a request to the function {name} is larger than Lambda accepts")

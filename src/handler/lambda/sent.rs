@@ -106,7 +106,7 @@ mod tests {
     use aws_smithy_runtime_api::client::http::{
         HttpConnector, HttpConnectorFuture, SharedHttpClient, SharedHttpConnector, http_client_fn,
     };
-    use aws_smithy_runtime_api::client::orchestrator::HttpRequest;
+    use aws_smithy_runtime_api::client::orchestrator::{HttpRequest, HttpResponse};
     use aws_smithy_runtime_api::client::result::ConnectorError;
     use leasehold_testkit::paused::HeldClock;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -188,6 +188,42 @@ mod tests {
             let began = Instant::now();
             let error = failed_with(config().http_client(client), timeout).await;
             assert_eq!(began.elapsed().as_secs(), waited, "{connector:?} {timeout:?}: {error:?}");
+        }
+    }
+
+    /// A connector that reads each request, and replies with this status and header.
+    #[derive(Clone, Copy, Debug)]
+    struct ReplyingConnector(u16, (&'static str, &'static str));
+
+    impl HttpConnector for ReplyingConnector {
+        fn call(&self, mut request: HttpRequest) -> HttpConnectorFuture {
+            let ReplyingConnector(status, (name, value)) = *self;
+            HttpConnectorFuture::new(async move {
+                let body = request.body_mut();
+                std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await;
+                let mut reply = HttpResponse::new(status.try_into().unwrap(), "{}".into());
+                reply.headers_mut().insert(name, value);
+                Ok(reply)
+            })
+        }
+    }
+
+    /// §calls-never-overlap
+    #[seeded::test]
+    async fn server_error_without_a_cause_waits_for_the_timeout() {
+        for (status, header, waited) in [
+            (500, ("x-amzn-errortype", "ServiceException"), 62),
+            (504, ("server", "gateway"), 62),
+            (502, ("x-amzn-errortype", "EFSIOException"), 0),
+            (429, ("x-amzn-errortype", "TooManyRequestsException"), 0),
+            (502, ("x-amz-function-error", "Unhandled"), 0),
+        ] {
+            let connector = ReplyingConnector(status, header);
+            let client = http_client_fn(move |_, _| SharedHttpConnector::new(connector));
+            let began = Instant::now();
+            let minute = Some(Duration::from_secs(60));
+            let error = failed_with(config().http_client(client), minute).await;
+            assert_eq!(began.elapsed().as_secs(), waited, "{connector:?}: {error:?}");
         }
     }
 

@@ -197,14 +197,14 @@ async fn an_oversized_record_fails_after_earlier_ones_are_done() {
 async fn a_refusal_is_neither_retried_nor_an_attempt() {
     for (answer, expected) in [
         (refusal(429, "TooManyRequestsException"), "is throttled"),
-        (refusal(500, "ServiceException"), "was not started"),
-        (refusal(502, "EC2UnexpectedException"), "was not started"),
+        (refusal(500, "ServiceException"), "is temporarily unavailable"),
+        (refusal(502, "EC2UnexpectedException"), "is temporarily unavailable"),
         (refusal(502, "EFSIOException"), "cannot be started by Lambda"),
         (refusal(400, "ModeNotSupportedException"), "cannot be started by Lambda"),
-        (refusal(409, "ResourceConflictException"), "was not started"),
+        (refusal(409, "ResourceConflictException"), "is temporarily unavailable"),
         (refusal(400, "NewException"), "cannot be started by Lambda"),
-        (answer(503, &[], "busy"), "was not started"),
-        (answer(504, &[], "<html>"), "was not started"),
+        (answer(503, &[], "busy"), "is temporarily unavailable"),
+        (answer(504, &[], "<html>"), "is temporarily unavailable"),
         (
             refusal(404, "ResourceNotFoundException"),
             "there is no function orders-handler in eu-west-1",
@@ -225,25 +225,6 @@ async fn a_refusal_is_neither_retried_nor_an_attempt() {
         };
         assert_eq!(error.kind(), kind, "{error:?}");
         assert_eq!(function.rule.num_calls(), 1, "{error:?}");
-    }
-}
-
-/// §calls-never-overlap
-#[seeded::test]
-async fn server_error_without_a_cause_waits_for_the_timeout() {
-    for (answer, waited) in [
-        (refusal(500, "ServiceException"), 62),
-        (answer(504, &[], "<html>"), 62),
-        (refusal(502, "EFSIOException"), 0),
-        (refusal(429, "TooManyRequestsException"), 0),
-        (answer(502, &[("x-amz-function-error", "Unhandled")], "{}"), 0),
-    ] {
-        let timeout = Some(Duration::from_secs(60));
-        let options = LambdaTargetOptions { timeout, ..LambdaTargetOptions::default() };
-        let function = MockFunction::responding(vec![answer], options);
-        let began = Instant::now();
-        let error = error_of(&function).await;
-        assert_eq!(began.elapsed().as_secs(), waited, "{error:?}");
     }
 }
 
