@@ -5,8 +5,10 @@
 mod args;
 mod commands;
 mod help;
+mod interrupt;
 mod omitted;
 mod operator;
+mod other_table;
 mod output;
 mod overwrites;
 mod parking;

@@ -34,7 +34,11 @@ const { Leasehold } = require("leasehold-cdk");
 
 const synthesizer = new CliCredentialsStackSynthesizer({ fileAssetsBucketName: "assets" });
 const stack = new Stack(new App(), "Orders", { synthesizer, env: { account: "%s", region: "%s" } });
-new Leasehold(stack, "Reader", { streamName: "orders", targetFunctionName: "orders-handler", targetTimeoutMs: "30000" });
+new Leasehold(stack, "Reader", {
+  streamName: "orders",
+  targetFunctionName: "orders-handler",
+  targetTimeoutMs: "30000",
+});
 """
 
 

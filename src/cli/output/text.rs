@@ -107,6 +107,14 @@ pub(in crate::cli) fn is_confirmed() -> bool {
     IS_CONFIRMED.load(Ordering::Relaxed)
 }
 
+/// Explains why a command waits although no shard is held.
+pub(in crate::cli) fn note_left_call(wait: Duration) {
+    progress(format!(
+        "A run may have left a call of the handler function running; waiting {} s until that has timed out.",
+        wait.as_secs_f64().ceil()
+    ));
+}
+
 /// Fails unless `--yes` or the operator accepts a risk to records.
 pub(in crate::cli) fn confirm(question: &str) -> Result<(), ToolError> {
     if is_confirmed() { Ok(()) } else { ask(question) }

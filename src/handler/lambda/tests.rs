@@ -581,7 +581,7 @@ async fn a_faulty_reply_has_the_request_id_except_in_its_root_error() {
 }
 
 /// §calls-never-overlap
-#[tokio::test(start_paused = true)]
+#[seeded::test]
 async fn broker_refuses_a_target_without_its_timeout() {
     use crate::handler::AnyHandler;
     use crate::{Broker, MemoryLeaseStore, Run, Subscription};

@@ -8,9 +8,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::warnings::{NO_DELETIONS, throttle_advice};
-use crate::cli::commands::pause::note_left_call;
 use crate::cli::operator::backfill::{Estimate, Notice, RETRY_TIME, Step, spool};
-use crate::cli::output::text::{ProgressDisplay, count, duration, progress, warn};
+use crate::cli::output::text::{ProgressDisplay, count, duration, note_left_call, progress, warn};
 use crate::time::Timestamp;
 
 /// A step's speed is judged only after this time.

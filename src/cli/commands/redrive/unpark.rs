@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::RedriveArguments;
 use super::apply::Applier;
 use super::report::Report;
-use crate::cli::commands::pause::note_left_call;
 use crate::cli::operator::backfill::require_no_backfill;
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::redrive::{
@@ -14,7 +13,7 @@ use crate::cli::operator::redrive::{
 };
 use crate::cli::operator::{Exit, StreamContext, ToolError, pause};
 use crate::cli::output::hint::Hint;
-use crate::cli::output::text::{ProgressDisplay, count, duration, progress, warn};
+use crate::cli::output::text::{ProgressDisplay, count, duration, note_left_call, progress, warn};
 use crate::cli::parking::{allows_unpark, repair_advice};
 use crate::cli::session::Session;
 use crate::config::HandlerSetting;

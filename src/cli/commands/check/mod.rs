@@ -1,11 +1,13 @@
 //! `check`: a line for each call, and an error that names a missing permission or a wrong setting.
 
+mod filter;
+
 use std::collections::HashMap;
 use std::time::Duration;
 
 use clap::Args;
 
-use super::check_filter::FilterReport;
+use self::filter::FilterReport;
 use crate::cli::args::parse::{account, on_failure};
 use crate::cli::operator::backfill::{self, DynamoTables};
 use crate::cli::operator::check::settings::SettingProblems;

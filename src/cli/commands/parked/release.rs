@@ -3,7 +3,6 @@
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{interrupt, renamed};
 use crate::cli::operator::paused::PauseState;
 use crate::cli::operator::redrive::{
     COUNT_LAG, Mode, Pass, Redrive, RedriveSource, Selection, StoreAccess,
@@ -12,14 +11,14 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::cli::output::hint::quoted;
 use crate::cli::output::text::{confirm, is_confirmed, warn, with_progress};
-use crate::cli::overwrites;
 use crate::cli::session::Session;
 use crate::cli::session::variables::ON_FAILURE;
 use crate::cli::target::stop_on_signal;
+use crate::cli::{interrupt, other_table, overwrites};
 use crate::destination::Service;
 use crate::lineage::Rows;
 
-pub(in crate::cli) async fn confirm_release(
+pub(super) async fn confirm_release(
     session: &Session,
     survey: &Survey,
     key: &str,
@@ -112,7 +111,7 @@ async fn search(
     } else if held_back > 0 || list.shortfall.is_some() {
         Some(format!("some may be among the unseen messages of {from}: redrive first"))
     } else {
-        renamed::find(session, survey, list).map(|table| {
+        other_table::find(session, survey, list).map(|table| {
             format!(
                 "some may wait in {from}: first redrive with --table {}; if you have already redriven newer ones, \
                  follow \"Overtaken records\" in docs/repairs.md",

@@ -1,8 +1,10 @@
 //! `parked`: lists the parked partition keys, or releases one.
 
+mod release;
+
 use clap::Args;
 
-use super::redrive::confirm_release;
+use self::release::confirm_release;
 use crate::cli::operator::ToolError;
 use crate::cli::operator::leases::{self, Unparked};
 use crate::cli::output::text::{report, say, say_table, warn};
