@@ -212,11 +212,9 @@ async fn what_people_type_is_accepted_or_gets_a_pointer() {
     tool.fails(r#"put orders {"id":1}"#, 2, "in --data").await;
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"[{"id": 1}, {"id": 2}]"#).unwrap();
-    let [report, warning] = tool.run(&format!("put orders {}", file.path().display()), 0).await;
-    assert!(
-        report.contains("Put 1 record") && warning.matches("--format json").count() == 1,
-        "{warning}"
-    );
+    let put = format!("put orders {}", file.path().display());
+    tool.fails(&put, 2, "--format json").await;
+    assert!(tool.ok(&format!("{put} --format json")).await.contains("Put 2 records"));
     let refused = tool.with("AWS_ENDPOINT_URL_KINESIS", "http://127.0.0.1:1");
     refused.fails("streams", 1, "at 127.0.0.1:1").await;
 }
