@@ -12,7 +12,7 @@ pub(super) struct OtherTable<'a> {
     pub(super) name: &'a str,
     /// Whether they also name this handler's function. Otherwise neither they nor this reader have a handler function,
     /// so they may be another stack's.
-    is_of_handler: bool,
+    pub(super) is_of_handler: bool,
 }
 
 /// The other table of batches that may be this handler's. One with older batches than ours is preferred.
