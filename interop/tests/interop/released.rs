@@ -44,6 +44,8 @@ async fn peer_takes_a_row_released_during_the_wait() {
     crashing.wait().await;
 
     put += producer.put(100).await;
+    // A run that finds the lease live would return, with nothing to take.
+    tokio::time::sleep(seconds(11)).await;
     let waiting = holding(&scene, &target, "waiting").await;
     waiting.terminate();
     waiting.wait().await;
