@@ -71,6 +71,7 @@ impl Case {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a measurement: see docs/internals/measurements.md"]
 async fn calls_resume_soon_after_a_kill() {
     let cases = [
         Case {
