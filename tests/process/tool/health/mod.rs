@@ -1,0 +1,1 @@
+//! What `status` reports as a problem, and what it does not.

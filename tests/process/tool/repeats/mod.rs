@@ -1,0 +1,1 @@
+//! Repairs that would double or lose records.

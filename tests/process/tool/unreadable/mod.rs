@@ -1,0 +1,1 @@
+//! Records that a filter cannot read, or would drop by mistake.
