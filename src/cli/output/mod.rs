@@ -2,6 +2,7 @@
 
 pub(super) mod blockage;
 pub(super) mod change;
+pub(super) mod consent;
 pub(super) mod escape;
 pub(super) mod hint;
 pub(super) mod payload;

@@ -4,8 +4,8 @@ use super::apply::Applier;
 use crate::cli::operator::redrive::Worklist;
 use crate::cli::operator::{Exit, ToolError};
 use crate::cli::other_table::{OtherTable, find};
+use crate::cli::output::consent::has_yes;
 use crate::cli::output::hint::Hint;
-use crate::cli::output::text::is_confirmed;
 
 /// Fails if such batches were found, and the command would release their keys, or deliver newer records first.
 pub(super) fn require_no_batches(applier: &Applier<'_>, list: &Worklist) -> Result<(), ToolError> {
@@ -20,7 +20,7 @@ pub(super) fn require_no_batches(applier: &Applier<'_>, list: &Worklist) -> Resu
         && !list.batches.is_empty()
         && list.is_preceded_by(name);
     let can_be_confirmed = !(unparks && is_of_handler);
-    if !(unparks || overtakes) || (can_be_confirmed && is_confirmed()) {
+    if !(unparks || overtakes) || (can_be_confirmed && has_yes()) {
         return Ok(());
     }
 
