@@ -21,7 +21,7 @@ async fn finished_rows_are_read_once_a_minute() {
         let mut site = Site::aged("orders", rounds).await;
         site.table.delete(&site.key(0));
         let table = site.count_calls();
-        let mut watch = Watch::start(from_ref(&site.context)).await.unwrap();
+        let mut watch = Watch::start(from_ref(&site.context), None).await.unwrap();
         table.take();
         assert_eq!(finished_after(&mut watch, 59).await, 3 * rounds);
         assert_eq!(table.take().rows_read, 59 * 2, "the stream's row and the open shard's");
@@ -33,7 +33,7 @@ async fn finished_rows_are_read_once_a_minute() {
 #[seeded::test]
 async fn reopened_shard_shows_when_its_reset_ends() {
     let site = Site::aged("orders", 1).await;
-    let mut watch = Watch::start(from_ref(&site.context)).await.unwrap();
+    let mut watch = Watch::start(from_ref(&site.context), None).await.unwrap();
     let shown = tokio::join!(site.reset(&[1], HORIZON), finished_after(&mut watch, 9));
     assert_eq!(shown, (Ok(()), 2));
 
@@ -56,7 +56,7 @@ async fn one_scan_finds_the_owed_records_of_all_streams() {
         };
         let contexts = Vec::from_iter((0..others).map(other).chain([site.context.clone()]));
 
-        let statuses = Watch::start(&contexts).await.unwrap().statuses().await;
+        let statuses = Watch::start(&contexts, None).await.unwrap().statuses().await;
         let owed = |index: usize| statuses[index].owed.as_ref().map(|owed| owed.records);
         assert_eq!([0, 1, others].map(owed), [None, Some(0), Some(3)]);
         assert_eq!(table.take().scans, 1);
