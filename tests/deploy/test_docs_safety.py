@@ -39,15 +39,13 @@ class Copied(unittest.TestCase):
         self.assertEqual(redirection, ">>")
 
     def test_no_command_takes_the_question_from_its_reader(self):
-        """The redrive before a replay is the exception, because its refusal would advise that same replay."""
         answering = [
             (page, command)
             for page, text in printed.pages().items()
             for command in printed.block_commands(text) + printed.inline_commands(text)
             if re.search(r"(?:leasehold|delete_from.py) .* (?:--yes|-y)\b", command)
         ]
-        exception = ("docs/repairs.md", "leasehold --function order-counts redrive --apply --yes")
-        self.assertEqual([found for found in answering if found != exception], [])
+        self.assertEqual(answering, [])
 
     def test_each_description_of_an_existing_lease_table_asks_for_a_namespace(self):
         for name in (

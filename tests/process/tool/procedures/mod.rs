@@ -6,6 +6,7 @@
 mod backfill;
 mod backups;
 mod counter;
+mod deployment_log;
 mod emptied;
 mod filters;
 mod history;
@@ -28,6 +29,7 @@ mod site;
 mod stored_ids;
 mod views;
 mod windows;
+mod wrong_deployments;
 
 /// How the tool refers to the rule in docs/handlers.md.
 const RULE: &str = "\"A handler that overwrites\"";
