@@ -8,7 +8,7 @@ from app import add, handler
 
 def event(*orders: dict[str, Any]) -> dict[str, Any]:
     records = [{"kinesis": {"data": base64.b64encode(json.dumps(order).encode()).decode()}} for order in orders]
-    return {"Records": records}
+    return {"Records": records, "transactional": True}
 
 
 class Handler(unittest.TestCase):

@@ -189,3 +189,8 @@ class Totals(ExampleTest):
                     self.assertEqual(self.outcome(example, handler, [batch]), (failed, stored))
                     self.assertEqual(failed, [index for index, entry in enumerate(row) if example in entry.refused_by])
                     self.assert_exact(example, stored, list(counted(example, row)))
+
+    def test_a_mappings_event_fails_because_its_writes_would_be_dropped(self):
+        for example in COUNTS, BALANCES:
+            with self.subTest(example), self.assertRaisesRegex(Failed, "RuntimeError"):
+                self.python_handler(example)({"Records": []})
