@@ -88,7 +88,7 @@ class Runbook(unittest.TestCase):
 
     def test_wrong_totals_begin_at_the_bad_releases_first_record(self):
         """The good release's last batch may not have been committed."""
-        steps = section("repairs.md", "Wrong totals")
+        steps = section("wrong-data.md", "Wrong totals")
         self.assertRegex(steps, r"first `eventID` that the \*\*bad\*\* release got.*`--at`")
 
     def test_a_move_with_windows_says_when_to_delete_results_and_how_to_roll_back(self):

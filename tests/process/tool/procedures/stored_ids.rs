@@ -76,7 +76,7 @@ async fn price_after_a_replay(deletion: Deletion) -> u64 {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: awslambdaric")]
 async fn replay_needs_the_ids_deleted_during_its_pause() {
     let advice = "Once `reset` has succeeded, delete the stored ids";
-    Section::of("repairs", "Replay").step(6).assert_says(advice);
+    Section::of("wrong-data", "Replay").step(6).assert_says(advice);
 
     let prices = tokio::join!(
         Box::pin(price_after_a_replay(Deletion::Never)),
