@@ -4,7 +4,8 @@
 //! documented wait that several seeds in 5,000 meet: rarer ones count as misses. *Exceptions* is that section of docs/internals/rules.md.
 
 use crate::plan::{
-    Fault, Flaw, Form, Mode, OnFailure, Operations, Plan, Settings, Trouble, Workload,
+    COLD_START_MS, Fault, Flaw, Form, Mode, OnFailure, Operations, Plan, Settings, Trouble,
+    Workload,
 };
 
 // How it works
@@ -201,12 +202,12 @@ impl Bounds<'_> {
 
     /// §calls-never-overlap: how long after a lease's expiry its shard makes no call.
     pub fn left_call(self) -> u64 {
-        self.0.settings.left_call_ms().unwrap_or(0)
+        self.0.settings.left_call_ms().map_or(0, |timeout| timeout + COLD_START_MS)
     }
 
     /// How long a call that was cut off stops its shard. The next owner's clock may be behind by as much as the margin.
     pub fn after_cut_off(self) -> u64 {
-        self.0.settings.left_call_ms().map_or(0, |timeout| 2 * CLOCK_MARGIN + timeout)
+        self.0.settings.left_call_ms().map_or(0, |_| 2 * CLOCK_MARGIN + self.left_call())
     }
 
     /// What a crash costs each of so many `shards` after its take-over: the work since the checkpoint, and a suspect call

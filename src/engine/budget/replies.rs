@@ -31,7 +31,7 @@ impl Budget {
     }
 
     /// Counts bytes against the budget even if it is full, so that pages make way for them.
-    pub(super) fn take_from_pages(self: &Arc<Self>, bytes: usize) -> Reservation {
+    pub(crate) fn take_from_pages(self: &Arc<Self>, bytes: usize) -> Reservation {
         let mut reservation = Holder::new(self, false).reservation();
         reservation.settle(bytes);
         reservation

@@ -81,7 +81,7 @@ async fn calls_resume_soon_after_a_kill() {
             call: secs(1),
             timeout: secs(3),
             lanes: 1,
-            limit: secs(14),
+            limit: secs(24),
         },
         Case {
             name: "the next call, with transactions",
@@ -103,7 +103,7 @@ async fn calls_resume_soon_after_a_kill() {
             call: secs(5),
             timeout: secs(6),
             lanes: 10,
-            limit: secs(30),
+            limit: secs(40),
         },
     ];
     assert_eq!(join_all(cases.iter().map(Case::meets_limit)).await, [true; 3]);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::link::Link;
-use crate::plan::{Control, Form, Plan, STEP_RECORDS};
+use crate::plan::{COLD_START_MS, Control, Form, Plan, STEP_RECORDS};
 use crate::world::{Call, Ending, Script, WindowCall, World, lock};
 
 /// More than a shard's row takes.
@@ -121,9 +121,9 @@ impl SimulatedHandler {
             Ending::Throttled => Err(HandlerError::throttled("the database is busy")),
             Ending::Hangs => Err(self.hang(script.shard, script.call_ms).await),
             Ending::LosesReply => {
-                // As `lambda:` does, it waits until the function has ended.
-                let timeout_ms = self.plan.settings.timeout_ms.unwrap_or(0);
-                work(timeout_ms.saturating_sub(script.call_ms)).await;
+                // As `lambda:` does, it waits until a function that writes has ended.
+                let wait_ms = self.plan.settings.left_call_ms().map_or(0, |it| it + COLD_START_MS);
+                work(wait_ms.saturating_sub(script.call_ms)).await;
                 Err(HandlerError::new("the connection was reset"))
             }
             Ending::Kills if self.is_function() => Err(HandlerError::new("Runtime.ExitError")),

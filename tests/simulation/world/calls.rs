@@ -8,7 +8,7 @@ use leasehold::{Record, Writes};
 
 use super::effects::Effect;
 use super::{Invocation, ItemId, World};
-use crate::plan::{Control, Flaw, Form, Plan, STEP_RECORDS, Trouble};
+use crate::plan::{COLD_START_MS, Control, Flaw, Form, Plan, STEP_RECORDS, Trouble};
 
 /// After a manual edit, the owner may keep working until its next renewal.
 const EDIT_GRACE_MS: u64 = 4_000;
@@ -50,7 +50,7 @@ pub enum Ending {
 /// What a call is to do.
 pub struct Script {
     pub shard: usize,
-    /// The time of the call, or of each of its steps.
+    /// The time of the call, with any cold start, or of each of its steps.
     pub call_ms: u64,
     /// The leading records that it finishes before its ending.
     pub finished: usize,
@@ -115,6 +115,7 @@ impl World {
         let call_ms = self.draw_call_ms();
         // The reader never learns how a call would have ended that times out first.
         let times_out = self.plan.settings.call_limit_ms().is_some_and(|limit| call_ms >= limit);
+        let call_ms = call_ms + self.draw_start_delay_ms(ending, call_ms);
         for item in &items[..if is_rejected && !times_out { reached } else { items.len() }] {
             self.items[*item].tries += 1;
         }
@@ -173,6 +174,20 @@ impl World {
             Form::Each | Form::Steps => millis / 3,
             Form::Batch | Form::Function => millis,
         }
+    }
+
+    /// How late a function starts whose call then takes `call_ms`. A slow call that starts late is the likeliest to overlap.
+    fn draw_start_delay_ms(&mut self, ending: Ending, call_ms: u64) -> u64 {
+        let Some(timeout_ms) = self.plan.settings.left_call_ms() else { return 0 };
+        if self.plan.storm().is_none() || self.is_mended || ending == Ending::Hangs {
+            return 0;
+        }
+        let percent = if call_ms >= timeout_ms * 3 / 4 { 50 } else { 2 };
+        if self.rng.u32(..100) >= percent {
+            return 0;
+        }
+        self.log("a function starts late".to_owned());
+        if self.rng.bool() { COLD_START_MS } else { self.rng.u64(..COLD_START_MS) }
     }
 
     fn draw_fate(&mut self, shard: usize, items: &[ItemId]) -> Fate {

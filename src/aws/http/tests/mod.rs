@@ -9,6 +9,7 @@ mod resending;
 mod server;
 #[cfg(feature = "cli")]
 mod services;
+mod uploads;
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -63,6 +63,9 @@ pub struct Seen {
     pub requests: Vec<usize>,
     /// The request bodies that were read to their end.
     pub bodies: Vec<Vec<u8>>,
+    /// The requests whose head has arrived, and those whose body then broke off.
+    pub heads: usize,
+    pub cut_bodies: usize,
     /// Bytes of [`Action::Large`] that flow control has let through.
     pub sent: usize,
 }
@@ -72,6 +75,7 @@ struct Shared {
     seen: watch::Sender<Seen>,
     is_released: watch::Sender<bool>,
     accepts_tls: watch::Sender<bool>,
+    reads_bodies: watch::Sender<bool>,
 }
 
 pub struct Server {
@@ -100,6 +104,7 @@ impl Server {
             seen: watch::Sender::default(),
             is_released: watch::Sender::new(false),
             accepts_tls: watch::Sender::new(true),
+            reads_bodies: watch::Sender::new(true),
         });
         let tls = TlsAcceptor::from(Arc::new(config));
         let task = tokio::spawn(shared.clone().listen(listener, tls, protocol));
@@ -133,6 +138,11 @@ impl Server {
     /// While this is off, new connections are stuck in their handshake.
     pub fn accept_tls(&self, accepts: bool) {
         self.shared.accepts_tls.send_replace(accepts);
+    }
+
+    /// While this is off, large uploads stall.
+    pub fn read_bodies(&self, reads: bool) {
+        self.shared.reads_bodies.send_replace(reads);
     }
 
     pub fn seen(&self) -> Seen {
@@ -182,6 +192,15 @@ impl Shared {
         self.script.lock().unwrap().pop_front().unwrap_or(Action::Answer)
     }
 
+    async fn begin_body(&self) {
+        self.seen.send_modify(|seen| seen.heads += 1);
+        until_set(&self.reads_bodies).await;
+    }
+
+    fn note_cut_body(&self) {
+        self.seen.send_modify(|seen| seen.cut_bodies += 1);
+    }
+
     async fn http1(&self, socket: TlsStream<TcpStream>, number: usize) -> Option<()> {
         let mut socket = BufReader::new(socket);
         loop {
@@ -194,7 +213,8 @@ impl Shared {
                     body.resize(length.trim().parse().unwrap(), 0);
                 }
             }
-            socket.read_exact(&mut body).await.ok()?;
+            self.begin_body().await;
+            socket.read_exact(&mut body).await.inspect_err(|_| self.note_cut_body()).ok()?;
             self.seen.send_modify(|seen| seen.bodies.push(body));
             let action = self.next_action(number);
             match action {
@@ -248,7 +268,9 @@ impl Shared {
         mut respond: SendResponse<Bytes>,
     ) -> Result<(), h2::Error> {
         let mut body = Vec::new();
-        while let Some(chunk) = request.body_mut().data().await.transpose()? {
+        self.begin_body().await;
+        while let Some(chunk) = request.body_mut().data().await {
+            let chunk = chunk.inspect_err(|_| self.note_cut_body())?;
             request.body_mut().flow_control().release_capacity(chunk.len())?;
             body.extend_from_slice(&chunk);
         }

@@ -1,5 +1,12 @@
 //! The wait for a function's call that an ended lease has left behind (§calls-never-overlap).
 
+#[cfg(feature = "lambda-target")]
+mod kept_requests;
+#[cfg(feature = "lambda-target")]
+mod server_errors;
+#[cfg(feature = "lambda-target")]
+mod site;
+
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,7 +25,10 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::support::warnings::Warnings;
 use crate::support::{Scene, WriteFault, is_acquisition, is_release, is_renewal, name};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// [`TIMEOUT`] and a cold start.
+const WAIT: Duration = Duration::from_secs(20);
 
 fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -30,7 +40,7 @@ struct Target {
     scene: Arc<Scene>,
     calls: Arc<Mutex<Vec<Timestamp>>>,
     is_function: bool,
-    /// Whether a call gets no reply. After a reset connection, `lambda:` also stays in its call.
+    /// Whether a call gets no reply. It leaves no request that the run could keep.
     hangs: fn(&Batch) -> bool,
 }
 
@@ -160,7 +170,7 @@ async fn new_owner_renews_until_the_timeout_has_passed_since_the_expiry() {
         let subscription = subscription().parallelization_factor(lanes.try_into().unwrap());
         let summary = target.serve(subscription, sleep(secs(40))).await;
 
-        target.assert_called_at(0, expiry + TIMEOUT);
+        target.assert_called_at(0, expiry + WAIT);
         assert_eq!((summary.records, summary.lost), (1, 0));
         assert_eq!(target.count_writes(is_acquisition), 1);
         assert_eq!(target.expiry().await, None);
@@ -204,7 +214,7 @@ async fn rust_handler_and_transactions_do_not_wait() {
 async fn lost_reply_to_an_acquisition_adds_no_wait() {
     for has_crashed in [false, true] {
         let target = Target::new();
-        let due = if has_crashed { target.crash().await + TIMEOUT } else { target.now() };
+        let due = if has_crashed { target.crash().await + WAIT } else { target.now() };
         target.lose_first_reply(is_acquisition);
         target.serve(subscription(), sleep(secs(60))).await;
 
@@ -236,7 +246,7 @@ async fn run_that_lost_its_lease_during_a_call_waits() {
         let expiry = target.expiry().await.unwrap();
         target.lose_lease().await;
         sleep(secs(30)).await;
-        target.assert_called_at(1, expiry + TIMEOUT - Duration::from_millis(100));
+        target.assert_called_at(1, expiry + WAIT - Duration::from_millis(100));
     };
     assert_eq!(target.serve(subscription(), meanwhile).await.lost, 1);
 }
@@ -256,7 +266,7 @@ async fn release_with_an_unanswered_call_leaves_the_expiry() {
         assert!(expiry > target.now() + secs(2), "it allows for clock skew");
 
         target.serve(subscription(), sleep(secs(40))).await;
-        target.assert_called_at(1, expiry + TIMEOUT);
+        target.assert_called_at(1, expiry + WAIT);
         assert_eq!(target.expiry().await, None);
     }
 }
@@ -282,7 +292,7 @@ async fn unanswered_final_call_is_repeated_only_after_the_timeout() {
     assert_eq!(target.calls().len(), 2);
 
     timeout(secs(30), broker.run(Run::until_stopped())).await.unwrap_err();
-    target.assert_called_at(2, expiry + TIMEOUT);
+    target.assert_called_at(2, expiry + WAIT);
 }
 
 #[seeded::test]
@@ -301,7 +311,7 @@ async fn short_runs_share_one_wait_and_succeed() {
     assert_eq!((target.calls().len(), target.expiry().await), (0, Some(expiry)));
 
     target.catch_up().await;
-    target.assert_called_at(0, expiry + TIMEOUT);
+    target.assert_called_at(0, expiry + WAIT);
 }
 
 #[seeded::test]
@@ -311,7 +321,7 @@ async fn early_exit_does_not_take_the_wait_for_idleness() {
     sleep(secs(11)).await;
     let summary = target.broker().run(Run::lasting(secs(120)).idle_exit(secs(5))).await.unwrap();
     assert_eq!(summary.records, 1);
-    target.assert_called_at(0, expiry + TIMEOUT);
+    target.assert_called_at(0, expiry + WAIT);
 }
 
 #[seeded::test]
@@ -328,8 +338,8 @@ async fn claim_during_the_wait_is_granted_and_the_claimant_waits() {
         assert_eq!(target.serve(subscription(), sleep(secs(30))).await.records, 1);
     };
     assert_eq!(target.serve(subscription(), second).await.records, 1);
-    target.assert_called_at(0, expiry + TIMEOUT);
-    target.assert_called_at(1, expiry + TIMEOUT);
+    target.assert_called_at(0, expiry + WAIT);
+    target.assert_called_at(1, expiry + WAIT);
 }
 
 /// The last owner may start calls until its next renewal.
@@ -340,7 +350,7 @@ async fn wait_after_a_forced_release_counts_from_the_expiry() {
     let release = Change { owner: Edit::Remove, ..Change::default() };
     target.scene.table.edit_held_row(&target.shard(), release).await;
     target.catch_up().await;
-    target.assert_called_at(0, expiry + TIMEOUT);
+    target.assert_called_at(0, expiry + WAIT);
 }
 
 #[seeded::test]
@@ -360,7 +370,7 @@ async fn descendants_wait_for_a_shard_that_was_skipped_during_a_call() {
         target.scene.put(&shard, ["a"]);
 
         assert_eq!(target.catch_up().await.records, 1);
-        target.assert_called_at(0, expiry + TIMEOUT);
+        target.assert_called_at(0, expiry + WAIT);
     }
 }
 
@@ -395,7 +405,7 @@ async fn replay_after_a_crash_waits_and_starts_no_recovery() {
     target.scene.table.edit_held_row(&target.shard(), reset).await;
 
     timeout(secs(35), target.broker().run(Run::until_stopped())).await.unwrap_err();
-    target.assert_called_at(0, expiry + TIMEOUT);
+    target.assert_called_at(0, expiry + WAIT);
     let attempts = target.scene.table.row(&target.shard()).await.progress().attempts;
     assert_eq!(attempts.unwrap_or_default().unended, 0);
 }
