@@ -19,6 +19,13 @@ pub(super) enum Severity {
     Doubt,
 }
 
+impl Finding {
+    /// Whether it shows that its alternative cannot match as intended.
+    pub(super) fn is_certain(&self) -> bool {
+        self.severity != Severity::Doubt
+    }
+}
+
 impl Severity {
     pub(super) fn finding(self, text: impl Into<String>) -> Finding {
         Finding { severity: self, text: text.into() }

@@ -80,3 +80,26 @@ async fn replaced_stream_is_read_to_its_end_whatever_its_view_type() {
     }
     assert_eq!(scene.row(&shard).await.checkpoint, Some(Checkpoint::ShardEnd));
 }
+
+#[seeded::test]
+async fn filter_that_code_gives_to_two_tables_may_list_a_kind_for_one() {
+    let pattern = r#"{"$or": [{"eventName": ["INSERT"]}, {"eventName": ["REMOVE"], "dynamodb.OldImage.id.S": ["a"]}]}"#;
+    let scene = Scene::new(1);
+    scene.table.report_view_type("NEW_IMAGE");
+    scene.put("a");
+    scene.service.enable("refunds", 1);
+    let run = async |other: &str| {
+        let noted = scene.clone();
+        let handler = move |batch: Batch| {
+            noted.note(&batch);
+            std::future::ready(())
+        };
+        let refunds = Subscription::new("dynamodb:refunds").filter(other.parse().unwrap());
+        let broker = scene.broker(refunds, handler.clone()).subscribe(filtering(pattern), handler);
+        broker.run(until_caught_up()).await
+    };
+    let error = run(ON_IMAGE).await.unwrap_err();
+    assert!(error.to_string().contains("every REMOVE would be dropped"), "{error}");
+    run(pattern).await.unwrap();
+    assert_eq!(scene.handled(), "a");
+}

@@ -1,0 +1,140 @@
+//! A change of `Deaggregate` while keys are parked, which lets new records pass the stored ones (§redrive-not-overtaken).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use leasehold::Aggregate;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::moto::Moto;
+use leasehold_testkit::target::{Reply, Target};
+
+use super::*;
+use crate::moto_destinations::bucket;
+use crate::processes::{LONG_MARGIN, binary};
+
+const UNPARK: &str = "redrive --apply --unpark";
+
+/// A reader that parks keys. Its handler keeps each key's last value, and unpacks aggregates by itself.
+struct Site {
+    world: World,
+    tool: Tool,
+    values: Arc<Mutex<BTreeMap<u8, u8>>>,
+    _target: Target,
+}
+
+impl Site {
+    /// An aggregate with the value 1 for six keys is parked, and the handler is fixed.
+    async fn with_parked_keys(bucket_name: &str, deaggregates: bool) -> Self {
+        let values = Arc::new(Mutex::new(BTreeMap::new()));
+        let is_fixed = Arc::new(AtomicBool::new(false));
+        let noted = values.clone();
+        let works = is_fixed.clone();
+        let target = Target::start(move |event: Value| {
+            if !works.load(Ordering::SeqCst) {
+                return Reply::function_error("ValueError", "broken");
+            }
+            for payload in event["Records"].as_array().unwrap().iter().map(payload) {
+                for window in payload.windows(5) {
+                    if let [b'k', key, b':', b'=', value] = window {
+                        noted.lock().unwrap().insert(*key, value - b'0');
+                    }
+                }
+            }
+            Reply::ok(Value::Null)
+        })
+        .await;
+
+        let world = world(1).await;
+        let tool = Tool::of(&world)
+            .with("AWS_ENDPOINT_URL_LAMBDA", target.url())
+            .with("AWS_ENDPOINT_URL_S3", Moto::shared().url())
+            .with("LEASEHOLD_HANDLER", "lambda:handler")
+            .with("LEASEHOLD_START_AT", "trim_horizon")
+            .with("LEASEHOLD_ON_FAILURE", bucket(bucket_name).await.arn)
+            .with(BUCKET_OWNER, ACCOUNT)
+            .with("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0)
+            .with("LEASEHOLD_PARK_FAILING_KEYS", true);
+        let mut site = Self { world, tool, values, _target: target };
+        site.deaggregate(deaggregates);
+        site.write_and_run(1).await;
+        is_fixed.store(true, Ordering::SeqCst);
+        site
+    }
+
+    fn deaggregate(&mut self, is_on: bool) {
+        self.tool = self.tool.clone().with("LEASEHOLD_DEAGGREGATE", is_on);
+    }
+
+    async fn write_and_run(&self, value: u8) {
+        let add = |all: Aggregate, key| all.user(&format!("k{key}"), format!("k{key}:={value}"));
+        crate::processes::put(&self.world, &(0..6).fold(Aggregate::default(), add).seal()).await;
+        self.run().await;
+    }
+
+    async fn run(&self) {
+        let function = Function::builder(binary())
+            .envs(self.tool.0.clone())
+            .envs([("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true"), LONG_MARGIN]);
+        function.spawn().await.invoke(Invocation::default()).await.unwrap();
+    }
+
+    fn values(&self) -> Vec<u8> {
+        self.values.lock().unwrap().values().copied().collect()
+    }
+}
+
+async fn change_before_the_repair(deaggregates: bool) {
+    let mut site =
+        Site::with_parked_keys(&format!("changed-to-{deaggregates}"), !deaggregates).await;
+    site.deaggregate(deaggregates);
+    site.write_and_run(2).await;
+
+    let [_, error] = site.tool.run(UNPARK, 5).await;
+    assert!(
+        error.contains("another Deaggregate") && error.contains("Overtaken records"),
+        "{error}"
+    );
+    assert_eq!(site.values(), [2; 6]);
+
+    // That procedure replays the stream after the redrive.
+    for line in [
+        "pause --wait",
+        &format!("{UNPARK} --yes"),
+        "reset --to trim_horizon --apply --yes",
+        "resume",
+    ] {
+        site.tool.ok(line).await;
+    }
+    site.run().await;
+    assert_eq!(site.values(), [2; 6]);
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn unpark_refuses_records_that_the_other_mode_has_overtaken() {
+    tokio::join!(
+        Box::pin(change_before_the_repair(true)),
+        Box::pin(change_before_the_repair(false))
+    );
+}
+
+async fn change_after_the_repair(deaggregates: bool) {
+    let mut site =
+        Site::with_parked_keys(&format!("repaired-for-{deaggregates}"), !deaggregates).await;
+    site.write_and_run(2).await;
+    site.tool.ok("pause --wait").await;
+    site.tool.ok(UNPARK).await;
+    assert_eq!(site.values(), [2; 6]);
+
+    site.deaggregate(deaggregates);
+    site.tool.ok("resume").await;
+    site.write_and_run(3).await;
+    assert_eq!(site.values(), [3; 6]);
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn repair_before_the_change_keeps_the_order() {
+    tokio::join!(Box::pin(change_after_the_repair(true)), Box::pin(change_after_the_repair(false)));
+}
