@@ -118,6 +118,24 @@ async fn reported_failure_is_retried() {
 }
 
 #[tokio::test]
+async fn other_forms_of_a_server_error_are_retried() {
+    let replies: [fn(&Value) -> Value; 5] = [
+        |_| json!({ "StatusCode": 500 }),
+        |_| json!({ "status_code": 503 }),
+        |_| json!(r#"{"statusCode": 500}"#),
+        |_| json!({ "status": 500, "error": "Internal Server Error", "path": "/events" }),
+        |_| json!({ "title": "An error occurred", "status": 500 }),
+    ];
+    let stored = join_all(replies.map(|reply| stored_after(reply, &[]))).await;
+    assert_eq!(stored, [[0, 1, 0, 1, 2, 3, 4]; 5]);
+}
+
+#[tokio::test]
+async fn record_with_a_status_is_a_success() {
+    assert_eq!(stored_after(|_| json!({ "id": 7, "status": 500 }), &[]).await, [0, 1]);
+}
+
+#[tokio::test]
 async fn event_id_names_the_first_record_to_retry() {
     let reply = |it: &Value| json!({ "batchItemFailures": [{ "itemIdentifier": it["eventID"] }] });
     assert_eq!(stored_after(reply, &[]).await, [0, 1, 2, 3, 4]);
