@@ -71,6 +71,14 @@ async fn shard_waits_before_an_aggregate_until_the_user_has_chosen() {
             for _ in 0..2 {
                 let error = run(&scene, unset.clone()).await.unwrap_err();
                 assert!(error.contains(setting) && error.contains("set Deaggregate"), "{error}");
+                assert!(
+                    error.contains("to true, unless the handler needs a sequence number"),
+                    "{error}"
+                );
+                assert!(
+                    error.contains("guides/aggregates.md") && !error.contains("false"),
+                    "{error}"
+                );
                 assert!(!error.contains("repair the parked keys"), "{error}");
             }
             assert_eq!(scene.notes.take(), [purchase(1)], "{setting}");

@@ -1,5 +1,6 @@
 //! A record that is too large for a message of the destination is never given up (§too-large-stays).
 
+use leasehold::destination::Fit;
 use leasehold::lease::{Attempts, Value};
 
 use super::*;
@@ -44,6 +45,7 @@ async fn failing_large_record_waits_for_a_mended_handler() {
         for _ in 0..2 {
             let error = run(&scene, &subscription, &["large"]).await.unwrap_err();
             assert!(error.contains("too large for the queue or topic"), "{error}");
+            assert!(error.contains("leasehold's messages, by default 256 KiB"), "{error}");
         }
         assert_eq!(scene.notes.all(), ["a", "b"]);
         let blockage = blockage(&scene).await;
@@ -200,4 +202,62 @@ async fn crashes_of_a_large_record_keep_counting_until_a_bucket_takes_it() {
         assert_eq!(scene.notes.all(), ["a", "b"]);
         assert_eq!(letters_in_order(&bucket), [("large".into(), GivenUp::RetryAttemptsExhausted)]);
     }
+}
+
+/// A user's destination, which has no means to announce its limit.
+#[derive(Clone, Default)]
+struct OwnQueue(Arc<Mutex<Vec<String>>>);
+
+impl Destination for OwnQueue {
+    async fn put(&self, batch: &FailedBatch) -> Result<(), DestinationError> {
+        for document in batch.documents(Fit::within(4_000)) {
+            let document = document?;
+            self.0.lock().unwrap().push(document.json);
+        }
+        Ok(())
+    }
+}
+
+#[seeded::test]
+async fn large_record_waits_if_a_users_destination_cannot_hold_it() {
+    let large = "x".repeat(5_000);
+    for (lanes, uses_bucket) in [(1, false), (1, true), (10, false), (10, true)] {
+        let scene = scene_with(&["bad"]);
+        scene.stream.put(&scene.shard(0), "key", large.clone()).unwrap();
+        let queue = OwnQueue::default();
+        let unlimited = to(queue.clone(), lanes);
+        let limited = unlimited.clone().maximum_retry_attempts(0);
+        for _ in 0..2 {
+            let error = run(&scene, &limited, &["bad"]).await.unwrap_err();
+            assert!(error.contains("remove the limits on retries and age"), "{error}");
+        }
+        assert_eq!(queue.0.lock().unwrap().len(), 0);
+
+        let bucket = Letters::default();
+        let arrived = if uses_bucket {
+            run(&scene, &limited.on_failure(bucket.clone()), &["bad"]).await.unwrap();
+            letters_in_order(&bucket).into_iter().map(|(text, _)| text).collect()
+        } else {
+            run(&scene, &unlimited, &[]).await.unwrap();
+            scene.notes.all()
+        };
+        assert_eq!(arrived, ["bad", large.as_str()]);
+    }
+}
+
+#[seeded::test]
+async fn large_record_of_a_parked_key_waits_before_a_users_destination() {
+    let large = "x".repeat(5_000);
+    let scene = scene_with(&["bad"]);
+    let shard = scene.shard(0);
+    let queue = OwnQueue::default();
+    let parking = to(queue.clone(), 1).maximum_retry_attempts(0).park_failing_keys(true);
+    run(&scene, &parking, &["bad"]).await.unwrap();
+    scene.stream.put(&shard, "key", large.clone()).unwrap();
+    let error = run(&scene, &parking, &[]).await.unwrap_err();
+    assert!(error.contains("repair the parked keys"), "{error}");
+
+    scene.table.edit(&shard, parked::released(&scene.table.row(&shard).await)).await;
+    run(&scene, &parking, &[]).await.unwrap();
+    assert_eq!((scene.notes.all(), queue.0.lock().unwrap().len()), (vec![large], 1));
 }

@@ -108,7 +108,7 @@ async fn pipe_is_continued_from_standard_input() {
 async fn expired_batch_is_saved_apart_from_the_applied_ones() {
     let incident = Incident::start(1).await;
     let oversized = incident.batch(0, &[1], &[]);
-    incident.store_text(oversized.documents(Fit::within(1)).next().unwrap().unwrap().json);
+    incident.store_text(without_payload(&oversized));
     incident.store(&incident.batch(0, &[2], &[]));
     let error = incident.run(&format!("{APPLY} --keep-going"), 1).await;
     let error = incident.run(&advised(&error, "continue").replace("--keep-going", ""), 3).await;

@@ -12,6 +12,7 @@ mod files;
 mod limits;
 mod mappings;
 mod neglected;
+mod omitted;
 mod other_handler;
 mod overlaps;
 mod parked_keys;
@@ -39,7 +40,7 @@ use serde_json::json;
 use tokio::io::AsyncReadExt;
 
 use self::storage::{Storage, serve_storage};
-use super::redrive::failed;
+use super::redrive::{failed, without_payload};
 use super::*;
 
 const FILE: &str = "--from skipped";
