@@ -180,3 +180,43 @@ async fn redrive_keeps_the_record_if_a_rust_handler_may_filter_in_its_code() {
     assert!(!output.status.success() && messages.contains("set LEASEHOLD_FILTER"), "{messages}");
     assert!(!String::from_utf8(output.stdout).unwrap().contains("sequenceNumber"));
 }
+
+#[tokio::test]
+async fn unreadable_record_that_the_filter_now_excludes_stays_until_it_is_dropped_or_wanted() {
+    let site = Site::start().await;
+    site.give_up(ON_DATA).await;
+    let narrowed = site.filtering(r#"{"partitionKey":["other"],"data":{"n":[1]}}"#);
+    let (code, messages) = site.redrive(&narrowed, "").await;
+    assert_eq!((code, site.delivered()), (1, vec![]), "{messages}");
+    assert!(
+        messages.contains("to drop it, use --edit; to deliver it, first remove Filter"),
+        "{messages}"
+    );
+
+    let dropping = narrowed.with("PATH", "/usr/bin:/bin").with("VISUAL", "sed -i.old -e /NaN/d");
+    let (code, messages) = site.redrive(&dropping, "--edit").await;
+    assert_eq!((code, site.delivered()), (0, vec![]), "{messages}");
+    assert!(messages.contains("DROPS 1 record"), "{messages}");
+
+    // The file still has the record.
+    let (code, messages) = site.redrive(&site.filtering(""), "").await;
+    assert_eq!((code, site.delivered()), (0, vec![NAN.to_owned()]), "{messages}");
+}
+
+#[tokio::test]
+async fn redrive_blames_the_filter_for_an_unreadable_record() {
+    let site = Site::start().await;
+    site.give_up(ON_DATA).await;
+    for options in ["", "--keep-going", "--keep-going --max-failures 1"] {
+        let (code, messages) = site.redrive(&site.filtering(ON_DATA), options).await;
+        assert!(code == 1 && messages.contains("no call was made"), "{messages}");
+        let is_blamed = |words| messages.contains(words);
+        assert!(
+            !["handler failed", "handler is wrong", "fix the handler"].into_iter().any(is_blamed),
+            "{messages}"
+        );
+        assert!(["filter is wrong", "fix the filter"].into_iter().any(is_blamed), "{messages}");
+    }
+    let (code, messages) = site.redrive(&site.filtering(""), "").await;
+    assert_eq!((code, site.delivered()), (0, vec![NAN.to_owned()]), "{messages}");
+}
