@@ -5,6 +5,7 @@ mod notices;
 mod outage;
 mod plan;
 mod replaced;
+mod signals;
 mod spools;
 mod unhandled;
 

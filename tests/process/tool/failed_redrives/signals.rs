@@ -1,20 +1,35 @@
-//! A signal that arrives twice, as under `npm run` or make, and a second signal.
+//! A signal that arrives twice, as under `npm run` or make, and further signals (§calls-never-overlap).
 
 use std::time::{Duration, Instant};
 
 use super::*;
 
 const REPEAT_WINDOW: Duration = Duration::from_millis(100);
+const WAITING: &str = "SIGINT: waiting for the handler function";
+
+impl Incident {
+    async fn of_two_batches() -> Self {
+        let incident = Self::start(1).await;
+        incident.store(&incident.batch(0, &[1], &[]));
+        incident.store(&incident.batch(0, &[2], &[]));
+        incident
+    }
+
+    /// Presses Ctrl-C after an earlier one, and waits until the tool has printed `notice`.
+    async fn press_again(&self, notice: &str) {
+        tokio::time::sleep(REPEAT_WINDOW * 10).await;
+        child::kill("INT", self.process.load(Ordering::SeqCst));
+        wait::until(notice, async || self.printed().contains(notice)).await;
+    }
+}
 
 /// Sends two signals with a `gap` during the first of two batches. Returns the exit code, and at most how far apart the
-/// signals were.
+/// signals were. Transactions are on, so that a second signal need not wait for the call.
 async fn signal_twice(first: &str, gap: Duration, second: &str) -> (Option<i32>, Duration) {
-    let incident = Incident::start(1).await;
-    incident.store(&incident.batch(0, &[1], &[]));
-    incident.store(&incident.batch(0, &[2], &[]));
+    let incident = Incident::of_two_batches().await.with("LEASEHOLD_TRANSACTION_TABLES", "lists");
     let gate = Gate::new();
     let held = incident.lambda.rule(Rule::on("Invoke").hold_reply(&gate));
-    let mut command = tokio::process::Command::from(incident.tool.command("redrive --apply"));
+    let mut command = tokio::process::Command::from(incident.tool.command("redrive --apply --yes"));
     let mut process = command.stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     held.hit(1).await;
 
@@ -42,9 +57,57 @@ async fn repeated_signal_stops_the_redrive_gracefully() {
 }
 
 #[tokio::test]
-async fn later_or_different_signal_kills_the_redrive() {
+async fn later_or_different_signal_kills_a_transactional_redrive() {
     assert_eq!(signal_twice("INT", REPEAT_WINDOW * 10, "INT").await.0, Some(130));
     // If both are waiting, either may be noticed first.
     let (code, _) = signal_twice("INT", Duration::ZERO, "TERM").await;
     assert!(matches!(code, Some(130 | 143)), "{code:?}");
+}
+
+#[tokio::test]
+async fn second_signal_during_a_functions_call_lets_the_batch_end() {
+    let trial = async |from: &str| {
+        let incident = Incident::of_two_batches().await;
+        let line = format!("leasehold redrive {from} --apply");
+        let press_twice = async {
+            incident.press_ctrl_c().await;
+            incident.press_again(WAITING).await;
+        };
+        incident.run_until_call(&line, 1, 1, press_twice).await;
+        assert!(!incident.printed().contains("quit at once"), "{}", incident.printed());
+        assert_eq!(Vec::from_iter(incident.storage().documents.keys().copied()), [2]);
+
+        incident.run(&line, 0).await;
+        assert_eq!(incident.applied().await, [1, 2]);
+    };
+    tokio::join!(trial(QUEUE), trial(BUCKET));
+}
+
+#[tokio::test]
+async fn third_signal_quits_with_a_warning() {
+    let incident = Incident::of_two_batches().await;
+    let press_three_times = async {
+        incident.press_ctrl_c().await;
+        incident.press_again(WAITING).await;
+        incident.press_again("wait for the function's timeout plus 10 s").await;
+    };
+    incident.run_until_call("leasehold redrive --apply", 130, 1, press_three_times).await;
+    assert_eq!(incident.storage().documents.len(), 2);
+}
+
+#[tokio::test]
+async fn second_signal_quits_while_no_call_is_running() {
+    let incident = Incident::of_two_batches().await;
+    let storage = FaultProxy::start(&serve_storage(incident.storage.clone()).await).await;
+    let incident = incident.with("AWS_ENDPOINT_URL_SQS", &storage.url());
+    let gate = Gate::new();
+    let deletion = storage.rule(Rule::on("DeleteMessage").hold_reply(&gate));
+    let press_twice = async {
+        deletion.hit(1).await;
+        incident.press_ctrl_c().await;
+        incident.press_again("repeat it to quit at once").await;
+    };
+    let line = format!("leasehold redrive {QUEUE} --apply");
+    tokio::join!(incident.run(&line, 130), press_twice);
+    assert!(!incident.printed().contains(WAITING), "{}", incident.printed());
 }
