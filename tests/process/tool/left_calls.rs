@@ -25,12 +25,26 @@ async fn release_keeps_the_expiry_and_pause_waits_for_the_call() {
     assert!(slow.ok("status").await.contains("1 shard: 1 free"));
     slow.with("LEASEHOLD_TRANSACTION_TABLES", "totals").ok("pause --wait").await;
 
-    let end = now_ms() + 8_000;
-    let [out, notes] = with_timeout(end - expiry).run("pause --wait --timeout 1", 0).await;
+    // The wait is the timeout plus 10 s for a cold start.
+    let timeout = now_ms() - expiry;
+    let end = expiry + timeout + 10_000;
+    let [out, notes] = with_timeout(timeout).run("pause --wait --timeout 1", 0).await;
     assert!(
         notes.contains("may have left a call") && out.ends_with("No shard is held.\n"),
         "{notes}"
     );
     // The tool's clock follows the table's, which has whole seconds.
     assert!(now_ms() >= end - 1_000);
+}
+
+#[tokio::test]
+async fn expiry_a_day_ahead_delays_no_pause() {
+    let world = world(1).await;
+    let expiry = [("lease_expiry".to_owned(), N((now_ms() + 86_400_000).to_string()))];
+    world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), expiry.into()).await;
+    let tool = Tool::of(&world)
+        .with("LEASEHOLD_HANDLER", "lambda:worker")
+        .with("LEASEHOLD_TARGET_TIMEOUT_MS", 1_000);
+    let [_, notes] = tool.run("pause --wait", 0).await;
+    assert!(!notes.contains("may have left a call"), "{notes}");
 }

@@ -9,6 +9,8 @@ use crate::handler::{Handled, HandlerError};
 use crate::lease::{LEASE_DURATION, Row};
 
 const TIMEOUT: Duration = Duration::from_secs(200);
+const COLD_START: Duration = Duration::from_secs(10);
+const DAY: Duration = Duration::from_secs(86_400);
 
 struct Function;
 
@@ -46,6 +48,12 @@ impl Site {
         let expiry = self.table.now() + LEASE_DURATION;
         sleep(LEASE_DURATION + secs(1)).await;
         expiry
+    }
+
+    /// Edits a row as a wrong clock or an operator might.
+    async fn set_expiry(&self, shard: usize, ahead: Duration) {
+        let change = Change { expiry: Edit::Set(self.table.now() + ahead), ..Change::default() };
+        self.table.update(&self.key(shard), &Condition::Always, &change).await.unwrap();
     }
 
     async fn lease(&self) -> (bool, Option<Timestamp>) {
@@ -109,7 +117,7 @@ async fn pause_waits_beyond_its_limit_until_a_left_call_has_timed_out() {
             site.seize_and_free(None).await;
         }
         assert!(site.pause_and_wait().await.unwrap());
-        assert_eq!(site.table.now(), expiry + TIMEOUT);
+        assert_eq!(site.table.now(), expiry + TIMEOUT + COLD_START);
         assert!(!site.pause_and_wait().await.unwrap());
     }
 }
@@ -123,7 +131,7 @@ async fn pause_waits_for_a_rust_handler_only_if_the_settings_name_a_function() {
 
     site.context.target_timeout = Some(secs(60));
     assert!(site.pause_and_wait().await.unwrap());
-    assert_eq!(site.table.now(), expiry + secs(60));
+    assert_eq!(site.table.now(), expiry + secs(60) + COLD_START);
 }
 
 #[seeded::test]
@@ -149,6 +157,43 @@ async fn reset_reopens_no_parent_during_a_left_call_of_its_child() {
 }
 
 #[seeded::test]
+async fn reset_succeeds_after_one_pause_however_far_ahead_the_expiry_is() {
+    for (ahead, is_awaited) in [(secs(110), true), (secs(150), false), (DAY, false)] {
+        let site = Site::of_function().await;
+        site.stream.split(&id(0));
+        site.run_function().await;
+        site.set_expiry(1, ahead).await;
+        assert_eq!(site.pause_and_wait().await.unwrap(), is_awaited, "{ahead:?}");
+        site.reset(&[], HORIZON).await.unwrap();
+    }
+}
+
+#[seeded::test]
+async fn wrong_expiry_hides_no_left_call_of_another_shard() {
+    let site = Site::of_function().await;
+    site.stream.split(&id(0));
+    site.run_function().await;
+    site.set_expiry(1, DAY).await;
+    let expiry = site.crash(2).await;
+    assert!(site.pause_and_wait().await.unwrap());
+    assert_eq!(site.table.now(), expiry + TIMEOUT + COLD_START);
+}
+
+#[seeded::test]
+async fn forced_release_caps_a_wrong_expiry() {
+    let site = Site::of_function().await;
+    site.take(0, "stuck").await;
+    site.set_expiry(0, DAY).await;
+    let capped = site.table.now() + LEASE_DURATION;
+    site.seize_and_free(Some(Duration::ZERO)).await;
+    assert_eq!(site.lease().await, (false, Some(capped)));
+
+    // That owner may have left a call, which an ignored expiry would hide.
+    assert!(site.pause_and_wait().await.unwrap());
+    assert_eq!(site.table.now(), capped + TIMEOUT + COLD_START);
+}
+
+#[seeded::test]
 async fn status_shows_no_fault_before_or_during_the_wait() {
     let site = Site::of_function().await;
     site.crash(0).await;
@@ -169,5 +214,5 @@ async fn status_shows_no_fault_before_or_during_the_wait() {
         assert_state(LeaseState::Held).await;
     };
     tokio::join!(site.run_function(), watch);
-    assert!(began.elapsed() >= TIMEOUT - secs(1));
+    assert!(began.elapsed() >= TIMEOUT + COLD_START - secs(1));
 }
