@@ -11,6 +11,7 @@ mod given_up;
 mod invalid;
 mod lanes;
 mod new_settings;
+mod old_and_large;
 mod parked;
 mod parking_limit;
 mod parking_order;
