@@ -1,6 +1,7 @@
 //! §check-samples-the-filter
 
 use leasehold::Aggregate;
+use leasehold::time::Timestamp;
 use leasehold_testkit::proxy::{Error, Rule};
 use leasehold_testkit::streams::{Options, Streams};
 use serde_json::json;
@@ -9,11 +10,12 @@ use super::*;
 use crate::processes::{final_output, now_ms, put, secs};
 
 const FILTER: &str = "LEASEHOLD_FILTER";
+const START_AT: &str = "LEASEHOLD_START_AT";
 const SALES: &str = r#"{"data":{"type":["sale"]}}"#;
 const SALE: &str = r#"{"type":"sale","card":"secret"}"#;
 const VIEW: &str = r#"{"type":"view","card":"secret"}"#;
 const MALFORMED: &str = r#"{"type":"sale","card":"secret","cents":NaN}"#;
-const NO_MATCH: &str = "warning: the filter matches no recent record";
+const NO_MATCH: &str = "warning: the filter matches no sampled record";
 
 fn filtering(world: &World) -> Tool {
     Tool::of(world).with(FILTER, SALES)
@@ -40,12 +42,12 @@ async fn check_counts_matches_and_warns_of_none() {
     assert!(!printed.contains("warning"), "{printed}");
 
     put(&world, VIEW.as_bytes()).await;
-    assert_has(&check(&tool, "", 0).await, &["matches 0 of 1 recent record of orders", NO_MATCH]);
+    assert_has(&check(&tool, "", 0).await, &["matches 0 of 1 record of orders", NO_MATCH]);
 
     put(&world, SALE.as_bytes()).await;
     world.kinesis_proxy.record(true);
     let printed = check(&tool, "", 0).await;
-    assert_has(&printed, &["The filter matches 1 of 2 recent records of orders.\n"]);
+    assert_has(&printed, &["The filter matches 1 of 2 records of orders, from 20"]);
     assert!(!printed.contains("warning"), "{printed}");
     // An older start would raise the stream's iterator age.
     let calls = world.kinesis_proxy.take_log();
@@ -58,7 +60,7 @@ async fn check_counts_matches_and_warns_of_none() {
     assert!(lines.iter().all(|line| line["result"] == "ok"), "{lines:?}");
     let read = lines.iter().find(|line| line["action"] == "kinesis:GetRecords").unwrap();
     assert_eq!(read["filter"], json!({ "sampled": 3, "matched": 1, "unreadable": 1 }));
-    assert_has(&notices, &["would drop 1 recent record of orders whose payload is not JSON"]);
+    assert_has(&notices, &["would drop 1 sampled record of orders whose payload is not JSON"]);
 }
 
 fn is_recent(request: &Value) -> bool {
@@ -70,13 +72,13 @@ async fn quiet_stream_is_sampled_further_back_and_in_parents() {
     let world = world(1).await;
     put(&world, SALE.as_bytes()).await;
     world.kinesis.split(STREAM, SHARD).await;
-    assert_has(&check(&filtering(&world), "", 0).await, &["matches 1 of 1 recent record"]);
+    assert_has(&check(&filtering(&world), "", 0).await, &["matches 1 of 1 record"]);
 
     put(&world, VIEW.as_bytes()).await;
     let hide_the_last_minute = |request: &mut Value| request["ShardIteratorType"] = "LATEST".into();
     let rule = Rule::on("GetShardIterator").matching(is_recent);
     world.kinesis_proxy.rule(rule.change_request(hide_the_last_minute));
-    assert_has(&check(&filtering(&world), "", 0).await, &["matches 1 of 2 recent records"]);
+    assert_has(&check(&filtering(&world), "", 0).await, &["matches 1 of 2 records"]);
 }
 
 #[tokio::test]
@@ -84,14 +86,14 @@ async fn check_fails_while_an_unreadable_record_would_block_its_shard() {
     let world = world(1).await;
     let queue = "--on-failure arn:aws:sqs:us-east-1:123456789012:failed";
     let sqs = serve(axum::Router::new().fallback(async || "{}")).await;
-    let tool = filtering(&world).with("AWS_ENDPOINT_URL_SQS", sqs);
+    let tool = filtering(&world).with("AWS_ENDPOINT_URL_SQS", sqs).with(START_AT, "trim_horizon");
     put(&world, SALE.as_bytes()).await;
     let sequence = put(&world, MALFORMED.as_bytes()).await;
     let blocks = format!("record {sequence} of {SHARD} would block its shard: the filter cannot");
     for options in ["", "--on-failure discard"] {
         assert_has(&check(&tool, options, 2).await, &["matches 1 of 2", &blocks]);
     }
-    assert_has(&check(&tool, queue, 0).await, &["warning: 1 recent", "would go to OnFailure"]);
+    assert_has(&check(&tool, queue, 0).await, &["warning: 1 sampled", "would go to OnFailure"]);
 
     let reader = appending(&world, "/dev/null".as_ref()).env(FILTER, SALES).spawn().await;
     let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
@@ -106,7 +108,7 @@ async fn check_fails_while_an_unreadable_record_would_block_its_shard() {
 
     let folder = tempfile::tempdir().unwrap();
     tool.ok(&format!("skip 0 --output {}", folder.path().join("skipped").display())).await;
-    assert_has(&check(&tool, "", 0).await, &["warning: 1 recent", "is before the checkpoint"]);
+    assert_has(&check(&tool, "", 0).await, &["warning: 1 sampled", "is before the checkpoint"]);
 
     let too_large = format!("{MALFORMED}{}", " ".repeat(300_000));
     put(&world, too_large.as_bytes()).await;
@@ -115,6 +117,54 @@ async fn check_fails_while_an_unreadable_record_would_block_its_shard() {
     let sns = serve(axum::Router::new().fallback(async move || published)).await;
     let tool = tool.with("AWS_ENDPOINT_URL_SNS", sns);
     assert_has(&check(&tool, topic, 2).await, &["would block its shard"]);
+}
+
+#[tokio::test]
+async fn start_decides_whether_a_malformed_record_blocks_a_new_reader() {
+    let world = world(1).await;
+    let from = |start: &str| filtering(&world).with(START_AT, start);
+    let is_before = "is before the checkpoint or the start";
+    let earlier = Timestamp::from_millis(now_ms() - 60_000);
+    put(&world, MALFORMED.as_bytes()).await;
+    assert_has(&check(&filtering(&world), "", 0).await, &[is_before]);
+
+    put(&world, SALE.as_bytes()).await;
+    let later = Timestamp::from_millis(now_ms() + 1_000);
+    for start in ["latest", &later.to_string()] {
+        assert_has(&check(&from(start), "", 0).await, &[is_before]);
+    }
+    for start in ["trim_horizon", &earlier.to_string()] {
+        assert_has(&check(&from(start), "", 2).await, &["would block its shard"]);
+    }
+
+    // The first run fixes what `latest` means, also for a shard that it does not reach.
+    for (opened_at, code) in [(earlier, 2), (later, 0)] {
+        let opened_at =
+            aws_sdk_dynamodb::types::AttributeValue::N(opened_at.as_millis().to_string());
+        world.dynamo.put_row(TABLE, STREAM, [("opened_at".to_owned(), opened_at)].into()).await;
+        check(&from("latest"), "", code).await;
+    }
+
+    // A reset overrides the setting.
+    from("latest").ok("reset --to trim_horizon --apply --yes").await;
+    assert_has(&check(&from("latest"), "", 2).await, &["would block its shard"]);
+}
+
+#[tokio::test]
+async fn summary_has_the_first_and_last_time_of_the_sample() {
+    let world = world(1).await;
+    let first = put(&world, SALE.as_bytes()).await;
+    put(&world, VIEW.as_bytes()).await;
+    let make_old = move |page: &mut Value| {
+        for record in page["Records"].as_array_mut().unwrap() {
+            let is_first = record["SequenceNumber"] == first;
+            let arrival = if is_first { 1_700_000_000.25 } else { 1_700_003_600.75 };
+            record["ApproximateArrivalTimestamp"] = json!(arrival);
+        }
+    };
+    world.kinesis_proxy.rule(Rule::on("GetRecords").change_reply(make_old));
+    let period = "2 records of orders, from 2023-11-14T22:13:20Z to 2023-11-14T23:13:20Z.\n";
+    assert_has(&check(&filtering(&world), "", 0).await, &[period]);
 }
 
 #[tokio::test]
@@ -137,7 +187,7 @@ async fn aggregates_are_sampled_as_the_reader_would_see_them() {
     let choosing = |mode| tool.clone().with("LEASEHOLD_DEAGGREGATE", mode);
 
     assert_has(&check(&tool, "", 2).await, &["block their shards: set Deaggregate"]);
-    assert_has(&check(&choosing(true), "", 0).await, &["matches 1 of 2 recent records"]);
+    assert_has(&check(&choosing(true), "", 0).await, &["matches 1 of 2 records"]);
     let printed = check(&choosing(false), "", 0).await;
     assert_has(&printed, &["matches 1 of 1", "the handler gets all their user records"]);
 }
@@ -154,13 +204,13 @@ async fn tables_changes_are_sampled() {
     let item = |id| json!({ "id": { "S": id }, "card": { "S": "secret" } });
     table.put(item("b"));
     table.roll_over(&table.open_shards()[0]);
-    assert_has(&check(&tool, "", 0).await, &["matches 0 of 1 recent record", NO_MATCH]);
+    assert_has(&check(&tool, "", 0).await, &["matches 0 of 1 record", NO_MATCH]);
 
     // Only the newest changes of a shard count.
     for id in ["b"; 600].into_iter().chain(["a"]) {
         table.put(item(id));
     }
-    assert_has(&check(&tool, "--json", 0).await, &[" of 500 recent records", r#""sampled":500"#]);
+    assert_has(&check(&tool, "--json", 0).await, &[" of 500 records", r#""sampled":500"#]);
 }
 
 #[tokio::test]

@@ -41,8 +41,8 @@ async fn check_warns_of_an_age_that_one_crash_would_reach() {
         .with("AWS_ENDPOINT_URL_LAMBDA", lambda)
         .with("LEASEHOLD_TARGET_TIMEOUT_MS", 50_000);
     let tool = of_rust.clone().with("LEASEHOLD_HANDLER", "lambda:worker");
-    let text = warnings(&tool, 60).await;
-    assert!(text.contains("one crash stops a shard for 60 s"), "{text}");
-    assert_eq!(warnings(&tool, 61).await, "");
+    let text = warnings(&tool, 70).await;
+    assert!(text.contains("one crash stops a shard for 70 s"), "{text}");
+    assert_eq!(warnings(&tool, 71).await, "");
     assert_eq!(warnings(&of_rust, 60).await, "");
 }

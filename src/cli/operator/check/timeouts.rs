@@ -9,7 +9,8 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(1_800);
 pub(crate) struct Timeouts {
     /// Known only with `--function`.
     pub(crate) reader: Option<Duration>,
-    pub(crate) handler: Duration,
+    /// `None` if it could not be read.
+    pub(crate) handler: Option<Duration>,
     /// `LEASEHOLD_TARGET_TIMEOUT_MS`
     pub(crate) setting: Option<Duration>,
 }
@@ -17,7 +18,7 @@ pub(crate) struct Timeouts {
 impl Timeouts {
     /// The change to make next. A call starts only if the setting's time is left (§call-fits-the-run), so a setting
     /// that is too long must be neither advised nor approved.
-    pub(crate) fn warning(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         let limit = self.reader.unwrap_or(DEFAULT_TIMEOUT) / 2;
         let half = match self.reader {
             Some(reader) => format!("half of the reader's {} s", reader.as_secs()),
@@ -26,9 +27,17 @@ impl Timeouts {
                 DEFAULT_TIMEOUT.as_secs()
             ),
         };
-        let handler = self.handler.as_secs();
-        if self.handler >= limit {
-            let can_raise = self.handler < MAX_TIMEOUT / 2;
+        let Some(timeout) = self.handler else {
+            let setting = self.setting.filter(|setting| *setting >= limit)?;
+            return Some(format!(
+                "LEASEHOLD_TARGET_TIMEOUT_MS is {} ms, which is not under {half}, so records may wait: lower it (the \
+                 stack's TargetTimeoutMs) together with the handler's timeout",
+                setting.as_millis()
+            ));
+        };
+        let handler = timeout.as_secs();
+        if timeout >= limit {
+            let can_raise = timeout < MAX_TIMEOUT / 2;
             let remedy = match can_raise {
                 true => "lower it, or raise the stack's Timeout".to_owned(),
                 false => format!(
@@ -49,7 +58,7 @@ impl Timeouts {
                     setting.as_millis()
                 )
             }
-            setting if setting >= self.handler => return None,
+            setting if setting >= timeout => return None,
             setting => {
                 format!(
                     "only {} ms, so an old call can overwrite newer results",
@@ -60,7 +69,7 @@ impl Timeouts {
         Some(format!(
             "the handler's timeout is {handler} s, but LEASEHOLD_TARGET_TIMEOUT_MS is {problem}: set it to {} (the \
              stack's TargetTimeoutMs)",
-            self.handler.as_millis()
+            timeout.as_millis()
         ))
     }
 }
@@ -69,21 +78,21 @@ impl Timeouts {
 mod tests {
     use super::*;
 
-    fn warning(reader: Option<u64>, handler: u64) -> String {
+    fn problem(reader: Option<u64>, handler: u64) -> String {
         let reader = reader.map(Duration::from_secs);
         let setting = Some(Duration::from_secs(1));
-        Timeouts { reader, handler: Duration::from_secs(handler), setting }.warning().unwrap()
+        Timeouts { reader, handler: Some(Duration::from_secs(handler)), setting }.problem().unwrap()
     }
 
     #[test]
     fn higher_timeout_is_advised_only_if_it_can_suffice() {
-        assert!(warning(Some(900), 899).contains("raise the stack's Timeout"));
-        assert!(!warning(Some(900), 900).contains("raise"));
+        assert!(problem(Some(900), 899).contains("raise the stack's Timeout"));
+        assert!(!problem(Some(900), 900).contains("raise"));
     }
 
     #[test]
     fn unknown_reader_is_said_to_have_the_default_timeout() {
-        assert!(warning(None, 450).contains("900 s by default; --function reads the real one"));
-        assert!(warning(None, 449).contains("set it to 449000"));
+        assert!(problem(None, 450).contains("900 s by default; --function reads the real one"));
+        assert!(problem(None, 449).contains("set it to 449000"));
     }
 }
