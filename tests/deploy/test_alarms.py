@@ -209,7 +209,13 @@ class Alarms(unittest.TestCase):
             stack, account = Stack(Filter=ALL_CHANGED["Filter"]), self.account()
             for at in range(0, DAY, 10 * MINUTE):
                 account.run(stack, at, 1, Records=matched * (at == 12 * HOUR), FilteredRecords=filtered)
-            self.assert_rings(account, stack, alarms, 23 * HOUR, 10 * MINUTE)
+            self.assert_rings(account, stack, alarms, 17 * HOUR, 10 * MINUTE)
+
+    def test_a_filter_that_matches_only_in_office_hours_is_quiet_at_night(self):
+        stack, account = Stack(Filter=ALL_CHANGED["Filter"]), self.account()
+        for at in range(0, 2 * DAY, 10 * MINUTE):
+            account.run(stack, at, 1, Records=int(9 * HOUR <= at % DAY < 17 * HOUR), FilteredRecords=9)
+        self.assertEqual(account.ringing(stack, DAY + 7 * HOUR, DAY + 10 * HOUR), set())
 
 
 class LateAlarms(Alarms):
