@@ -426,6 +426,11 @@ test("consumers keep their tags with a warning, unless tagConsumers decides", ()
   }
 });
 
+test("a file in the function's sandbox is refused as a handler", () => {
+  const reader = new Leasehold(newStack(), "Reader", { ...COUNTING, handlerSetting: "jsonl:/tmp/records" });
+  assert.match(reader.node.validate().join("\n"), /handlerSetting cannot be "jsonl:.tmp.records"/);
+});
+
 test("a handler function is refused without its timeout", () => {
   const stack = newStack();
   const { functionName, functionArn } = newHandler(stack);

@@ -85,7 +85,7 @@ class Handlers(unittest.TestCase):
     def test_a_function_in_the_handler_setting_is_the_only_one_that_may_be_invoked(self) -> None:
         foreign = "arn:aws:lambda:eu-west-1:111122223333:function:handle:live"
         for name, expected in {"handle:live": arn("lambda", "function:handle:live"), foreign: foreign}.items():
-            stack = Stack(HandlerSetting=f"lambda:{name}", TargetFunctionName="")
+            stack = Stack(HandlerSetting=f"lambda:{name}", TargetFunctionName="", TargetTimeoutMs=3000)
             invoked = [on for action, on in grants(stack.statements) if action == "lambda:InvokeFunction"]
             self.assertEqual(invoked, [expected])
 

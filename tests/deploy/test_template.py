@@ -121,6 +121,9 @@ class Rules(unittest.TestCase):
             {"TargetFunctionName": ""},
             {"HandlerSetting": "count"},
             {"TargetTimeoutMs": ""},
+            {"TargetTimeoutMs": "", "HandlerSetting": "lambda:handle", "TargetFunctionName": ""},
+            {"TargetTimeoutMs": "", "HandlerSetting": f"lambda:{arn('lambda', 'function:handle')}", "TargetFunctionName": ""},
+            {"HandlerSetting": "jsonl:/tmp/records", "TargetFunctionName": ""},
             {"TargetTimeoutMs": 1000, "HandlerSetting": "count", "TargetFunctionName": ""},
             {"MaximumRetryAttempts": 0},
             {"MaximumRecordAgeInSeconds": 60},
@@ -195,7 +198,8 @@ class Selects(unittest.TestCase):
             arns = [arn("kinesis", f"stream/{name}") for name in names if has_arns]
             yield {"StreamName": ",".join(names), "StreamArn": ",".join(arns), "TransactionTables": ",".join(names)}
         for handler in "count", "own", "jsonl:-", "lambda:handle", f"lambda:{arn('lambda', 'function:handle:live')}":
-            yield {"TargetFunctionName": "", "HandlerSetting": handler}
+            timeout = 3000 if handler.startswith("lambda:") else ""
+            yield {"TargetFunctionName": "", "HandlerSetting": handler, "TargetTimeoutMs": timeout}
         for destination in "discard", arn("sqs", "failed"), arn("sns", "failed"), "arn:aws:s3:::failed":
             yield {"OnFailure": destination}
 

@@ -13,8 +13,8 @@ RELEASED = yaml.load(release.read("template.yaml"), Loader)
 
 
 def released(**given):
-    """A stack of the last release, whose handler function needed no timeout."""
-    return Stack(template=RELEASED, **{"TargetTimeoutMs": ""} | given)
+    """A stack of the last release."""
+    return Stack(template=RELEASED, **given)
 
 
 def kept(stack):
@@ -23,20 +23,18 @@ def kept(stack):
 
 
 def updated(stack):
-    """The stack after an update that follows the changelog's steps."""
-    parameters = kept(stack)
-    if parameters["TargetFunctionName"] and not parameters["TargetTimeoutMs"]:
-        parameters["TargetTimeoutMs"] = 30000
-    return Stack(stack.name, **parameters)
+    """The stack after an update."""
+    return Stack(stack.name, **kept(stack))
 
 
 class Templates(unittest.TestCase):
     def test_each_resource_keeps_its_logical_id(self):
         self.assertEqual(RELEASED["Resources"].keys() - TEMPLATE["Resources"].keys(), set())
 
-    def test_an_update_without_the_handlers_timeout_is_refused(self):
-        self.assertRaisesRegex(Refused, "Give TargetTimeoutMs", Stack, **kept(released()))
-        self.assertEqual(release.unexcused(["TargetTimeoutMs"]), [], release.ADVICE)
+    def test_an_update_with_a_file_as_the_handler_is_refused(self):
+        old = released(TargetFunctionName="", HandlerSetting="jsonl:/tmp/records")
+        self.assertRaisesRegex(Refused, "HandlerSetting cannot be", updated, old)
+        self.assertEqual(release.unexcused(["jsonl:PATH"]), [], release.ADVICE)
 
     def test_an_update_replaces_nothing_and_changes_no_setting(self):
         for given in {}, ALL_CHANGED | {"ExistingLeaseTable": ""}, OTHER_CHANGES, OF_A_TABLE, *MODES:
