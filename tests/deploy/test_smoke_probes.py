@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import io
+import itertools
 import os
 import re
 import sys
@@ -106,6 +107,28 @@ class LongSubscriptions(unittest.TestCase):
     def test_the_record_after_a_continuation_may_come_late(self):
         self.assertEqual(self.check("continuation", {"Records": [{"SequenceNumber": "2"}]}), "holds")
         self.assertEqual(self.check("continuation", {"Records": [{"SequenceNumber": "3"}]}), "BROKEN")
+
+
+class LateStart(unittest.TestCase):
+    def verdict(self, delay):
+        """The abandoned call's handler starts so many seconds after the request, or with None never."""
+        client = Mock(invoke=Mock(side_effect=ReadTimeoutError(endpoint_url="")))
+        client.get_function_configuration.return_value = {"Environment": {"Variables": {"TOTALS": "totals"}}}
+        test = scenario(client)
+        test.log = lambda: [] if delay is None else [{"started_at": 1000 + delay}]
+        seconds = itertools.count()
+        with patch("time.time", return_value=1000), patch("time.sleep"), patch("time.monotonic", seconds.__next__):
+            verdict = report.verdict("account", PROBES["late-start"], test)
+
+        changes = [call.kwargs for call in client.update_function_configuration.call_args_list]
+        self.assertEqual([change["Environment"]["Variables"] for change in changes if "Environment" in change],
+                         [{"TOTALS": "totals", "INIT_SECONDS": "8"}, {"TOTALS": "totals"}])
+        return ": ".join(verdict)
+
+    def test_it_reports_whether_and_when_the_handler_ran(self):
+        self.assertRegex(self.verdict(8.4), "^holds: .* ran 8.4 s after")
+        self.assertRegex(self.verdict(None), "^holds: .* never ran")
+        self.assertRegex(self.verdict(10.5), "^BROKEN: .* ran 10.5 s after")
 
 
 class TableClock(unittest.TestCase):

@@ -9,6 +9,9 @@ import os
 import platform
 import time
 
+# A slow cold start, for the probe `late-start`.
+time.sleep(int(os.environ.get("INIT_SECONDS", "0")))
+
 
 def handler(event, _context):
     if "crash" in event:
@@ -18,6 +21,8 @@ def handler(event, _context):
         return "x" * 7 * 2**20 if event["exceed"] == "reply" else crash(event["exceed"])
     if "spin" in event:
         return spin(event["spin"])
+    if "report_start" in event:
+        print(json.dumps({"started_at": time.time()}))
     if "sleep" in event:
         time.sleep(event["sleep"])
         print(json.dumps({"slept": event["sleep"]}))

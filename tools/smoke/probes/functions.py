@@ -1,14 +1,20 @@
 """Probes of Lambda and the scheduler."""
 
 import json
+import time
 
 from botocore.config import Config
 from botocore.exceptions import ReadTimeoutError
 
 from ..cloud import Unexpected, error_code, expect
-from ..stack import TIMEOUT
+from ..scenario import Scenario
+from ..stack import TIMEOUT, set_variables, variables
 from .common import equal, probe
 from .long_calls import target_timeout
+
+# How long after its request a call may start. The reader waits this long beyond the function's timeout.
+START_DELAY_SECONDS = 10
+SLOW_INIT_SECONDS = 8
 
 
 @probe
@@ -62,18 +68,56 @@ def request_size(test):
     equal(test.cloud.invoke(f"{test.name}-target", event), (None, {"batchItemFailures": []}))
 
 
-@probe
-def target_goes_on(test):
+def abandon_call(test: Scenario, event: dict[str, object]) -> float:
+    """Calls the target, and disconnects after 2 s. Returns the time of the request, in epoch seconds."""
     hasty = test.cloud.session.client("lambda", endpoint_url=test.cloud.endpoint("lambda"),
                                       config=Config(read_timeout=2, retries={"total_max_attempts": 1}))
+    sent_at = time.time()
+    try:
+        hasty.invoke(FunctionName=f"{test.name}-target", Payload=json.dumps(event | {"Records": []}))
+    except ReadTimeoutError:
+        test.cloud.patient = True  # The stand-in finishes the call too.
+        return sent_at
+    raise Unexpected("the call ended before it could be abandoned")
+
+
+@probe
+def target_goes_on(test):
     with target_timeout(test):
+        abandon_call(test, {"sleep": 5})
+        test.cloud.until("the abandoned call to end", lambda: any("slept" in line for line in test.log()), every=5)
+
+
+def logged_start(test: Scenario) -> float | None:
+    """When the target's handler began the call that asked for a report. None if the log shows no such call."""
+    def starts() -> list[float]:
+        return [line["started_at"] for line in test.log() if "started_at" in line]
+
+    try:
+        return float(test.cloud.until("the abandoned call to start", starts, 90, every=3)[0])
+    except Unexpected:
+        return None
+
+
+@probe
+def late_start(test: Scenario) -> str:
+    target = f"{test.name}-target"
+    usual = variables(test.cloud, target)
+    with target_timeout(test):
+        # A change of the variables also makes the next call a cold start.
+        set_variables(test.cloud, target, usual | {"INIT_SECONDS": str(SLOW_INIT_SECONDS)})
         try:
-            hasty.invoke(FunctionName=f"{test.name}-target", Payload=json.dumps({"sleep": 5, "Records": []}))
-        except ReadTimeoutError:
-            test.cloud.patient = True  # The stand-in finishes the call too.
-            test.cloud.until("the abandoned call to end", lambda: any("slept" in line for line in test.log()), every=5)
-        else:
-            raise Unexpected("the call ended before it could be abandoned")
+            sent_at = abandon_call(test, {"report_start": True})
+            started_at = logged_start(test)
+        finally:
+            set_variables(test.cloud, target, usual)
+
+    call = f"a call that was abandoned during {SLOW_INIT_SECONDS} s of Init"
+    if started_at is None:
+        return f"{call} never ran"
+    remark = f"{call} ran {started_at - sent_at:.1f} s after its request, by this machine's clock"
+    expect(started_at - sent_at <= START_DELAY_SECONDS, remark)
+    return remark
 
 
 @probe
