@@ -25,13 +25,14 @@ const AGGREGATE: &str = "4959033827149025660855969253836157109592157598913658889
 
 /// Attributes for which `Row` has no field. The Python tests beside the fixtures open them with the
 /// real binaries.
-const NOT_IN_ROW: [&str; 8] = [
+const NOT_IN_ROW: [&str; 9] = [
     "blocked",
     "expires_at",
     "horizon_reset",
     "lane_failure",
     "lanes",
     "owner_load",
+    "owner_notes",
     "pending_call",
     "window",
 ];
@@ -192,7 +193,7 @@ async fn stored_rows_of_each_version_open_whole() {
         [&shards[..], &streams[..], &[table_shard]].concat()
     });
     let table = Table::new().await;
-    for version in (1..=13).chain([15]).map(|number| format!("v{number}")) {
+    for version in (1..=13).chain([15, 16]).map(|number| format!("v{number}")) {
         for (name, item) in items(&format!("{version}/rows.json")) {
             let stored_key = table.put(item).await;
             if OTHER_ROWS.iter().any(|part| stored_key.contains(part)) {
