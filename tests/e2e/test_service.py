@@ -90,7 +90,8 @@ class Service(Tutorial):
                 (operator.repeat if step.command == "leasehold status" else operator.follow)(step)
 
             def owners():
-                shards = json.loads(operator.run("leasehold status --json"))["shards"]
+                # A note on the on-failure destination may come first.
+                shards = json.loads(operator.run("leasehold status --json").splitlines()[-1])["shards"]
                 return sorted(str(shard["owner"]).partition("/")[0] for shard in shards)
 
             self.aws.wait_for("equal shares", lambda: owners() == ["first", "first", "second", "second"])

@@ -6,6 +6,7 @@ use leasehold_testkit::target::{Reply, Target};
 use leasehold_testkit::wait::until;
 use serde_json::json;
 
+use super::health::Probe;
 use super::*;
 use crate::processes::{binary, secs, set_page_size};
 
@@ -72,6 +73,8 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
             blocked["first"] == all[0] && blocked["records"] == 100 && blocked["cause"] == "records"
         };
         until("a blocked shard", is_blocked).await;
+        let probe = Probe::new(&tool, "");
+        probe.assert_has("blocked", "1 shard BLOCKED: see `leasehold inspect 0`").await;
         let status = shown("status", 0).await;
         assert!(status.contains("Shard 0: JSONDecodeError: Expecting value\n"), "{status}");
         assert_eq!(status.matches("JSONDecodeError").count(), 1, "{status}");
@@ -83,6 +86,7 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
         assert!(shown("skip 0 --output skipped.jsonl", 0).await.contains("Skipped 100 records"));
         until("the other records", async || handled.lock().unwrap().len() == 20).await;
         assert!(!shown("status", 0).await.contains("blocked"));
+        probe.assert_healthy().await;
         tool.fails("skip 0", 5, "not blocked").await;
         assert!(shown("redrive --from skipped.jsonl --apply", 1).await.contains("--keep-going"));
         let text =

@@ -3,9 +3,10 @@
 use leasehold_testkit::runtime::FUNCTION_NAME;
 use serde_json::json;
 
+use super::health::Probe;
 use super::reader_settings::for_function_at;
 use super::*;
-use crate::processes::secs;
+use crate::processes::{final_output, secs};
 
 const WARNING: &str = "ANOTHER function holds 2 shards of live/orders";
 
@@ -39,6 +40,7 @@ async fn only_another_functions_leases_on_the_same_rows_give_a_warning() {
         let [_, notices] = tool.run(line, 0).await;
         notices
     };
+    let printed = async |tool: &Tool, line: &str| tool.run(line, 0).await.concat();
     let look = async {
         let is_held = async || {
             tokio::time::sleep(STATUS_PAUSE).await;
@@ -47,17 +49,19 @@ async fn only_another_functions_leases_on_the_same_rows_give_a_warning() {
         };
         wait::until("two held shards", is_held).await;
 
-        for command in ["status", "status --json", "check"] {
-            let warning = notices(&second, &format!("--function second {command}")).await;
-            assert!(warning.contains(WARNING), "{command}: {warning}");
+        Probe::new(&second, "--function second").assert_has("other_function", WARNING).await;
+        assert_eq!(notices(&second, "--function second status").await, "");
+        for command in ["status", "check"] {
+            let warning = printed(&second, &format!("--function second {command}")).await;
+            let warning = warning.lines().find(|line| line.contains(WARNING)).expect(command);
             assert!(warning.contains("\"Keep or share the table\" in docs/deploy.md"), "{warning}");
             assert!(!warning.to_lowercase().contains("namespace"), "{warning}");
-            let own = notices(&holder, &format!("--function {FUNCTION_NAME}:live {command}")).await;
+            let own = printed(&holder, &format!("--function {FUNCTION_NAME}:live {command}")).await;
             assert!(!own.contains("ANOTHER"), "{command}: {own}");
         }
         let these_rows =
             format!("--function second status --stream {STREAM} --table {TABLE} --namespace live");
-        assert!(notices(&in_code, &these_rows).await.contains(WARNING));
+        assert!(printed(&in_code, &these_rows).await.contains(WARNING));
         for (tool, line) in [
             (&second, "status --namespace live"),
             (&of_other_table, &these_rows),
@@ -65,11 +69,14 @@ async fn only_another_functions_leases_on_the_same_rows_give_a_warning() {
             (&of_namespace, "--function second status"),
             (&of_namespace, &these_rows),
         ] {
-            assert_eq!(notices(tool, line).await, "", "{line}");
+            assert!(!printed(tool, line).await.contains("ANOTHER"), "{line}");
         }
     };
     tokio::select! {
         ended = run => panic!("the run ended early: {ended:?}"),
         () = look => {}
     }
+
+    final_output(&function).await;
+    Probe::new(&second, "--function second").assert_healthy().await;
 }

@@ -4,6 +4,7 @@ use leasehold_testkit::moto::Moto;
 use leasehold_testkit::proxy::{Error, Rule};
 use serde_json::json;
 
+use super::health::Probe;
 use super::*;
 use crate::moto_destinations::bucket;
 use crate::processes::{LONG_MARGIN, WHOLE_BATCHES, example_binary, put};
@@ -79,7 +80,8 @@ async fn owed_records_are_shown_until_a_rust_reader_has_redriven_them() {
     let failed = Failed::skipped().await;
     let Failed { world, tool, .. } = &failed;
     let rows = world.dynamo.rows(TABLE).await;
-    assert!(tool.ok("status").await.contains("10 records AWAIT A REDRIVE since 20"));
+    let probe = Probe::new(tool, "");
+    probe.assert_has("awaits_redrive", "10 records AWAIT A REDRIVE since 20").await;
     assert_eq!(world.dynamo.rows(TABLE).await, rows);
     assert!(failed.owed().await["receipts"][0].as_str().unwrap().starts_with("orders:receipt:"));
     assert!(tool.run("positions", 0).await[1].contains("past 10 records awaiting a redrive"));
@@ -92,6 +94,7 @@ async fn owed_records_are_shown_until_a_rust_reader_has_redriven_them() {
     assert!(tool.ok(&failed.redrive("")).await.contains("applied: 10 records from "));
     let expected = json!({ "records": 0, "in_doubt": 0, "since": null, "receipts": [], "exact": true, "error": null });
     assert_eq!((failed.total().await, failed.owed().await), (10, expected));
+    probe.assert_healthy().await;
 
     put(world, br#"{"account": "alice", "amount": 5}"#).await;
     tool.ok(&format!("run --no-follow --runtime -- {}", example_binary("balances").display()))
@@ -102,6 +105,9 @@ async fn owed_records_are_shown_until_a_rust_reader_has_redriven_them() {
     let status = tool.ok("status").await;
     assert!(status.contains("Cannot see whether") && status.contains("dynamodb:Scan"), "{status}");
     assert!(status.contains("CHECKPOINT"), "{status}");
+    probe.assert_has("cannot_see", "dynamodb:Scan").await;
+    world.dynamo_proxy.clear();
+    probe.assert_healthy().await;
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use aws_sdk_dynamodb::types::AttributeValue::{M, N, S};
 use serde_json::json;
 
+use super::health::Probe;
 use super::*;
 use crate::processes::{self, now_ms};
 
@@ -30,7 +31,8 @@ async fn a_pending_call_is_shown_but_is_no_blockage() {
     let tool = Tool::of(&world);
 
     let status = tool.ok("status").await;
-    assert!(status.contains("1 shard with a PENDING call: see `leasehold inspect 0`"), "{status}");
+    let probe = Probe::new(&tool, "");
+    probe.assert_has("pending", "1 shard with a PENDING call: see `leasehold inspect 0`").await;
     let line = status.lines().last().unwrap();
     assert!(line.contains(" pending ") && line.contains("no progress for "), "{status}");
 
@@ -51,4 +53,7 @@ async fn a_pending_call_is_shown_but_is_no_blockage() {
     tool.fails("skip 0", 5, RELEASE).await;
     tool.fails("pause --wait --timeout 1", 5, &format!("`leasehold release {SHARD} --force`"))
         .await;
+
+    tool.ok("release 0 --force --yes").await;
+    probe.assert_lacks("pending").await;
 }
