@@ -93,6 +93,40 @@ async fn one_warm_process_gets_retries_and_partial_failures() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
+async fn another_user_is_refused_and_named() {
+    const NOBODY: u32 = 65_534;
+    let (laptop, all) = Laptop::with_records(&["a"]).await;
+    let tool = laptop.start(&format!("{DRAIN} --runtime"), PROGRAM);
+    let own = Client::of(&laptop, 0).await;
+    let (_, port) = own.address.split_once(':').unwrap();
+
+    // Java reaches the port through an IPv6 socket.
+    let has_ipv6 = std::fs::exists("/proc/net/tcp6").unwrap();
+    for host in ["127.0.0.1"].into_iter().chain(has_ipv6.then_some("::ffff:127.0.0.1")) {
+        let script = format!(
+            r"exec 3<>/dev/tcp/{host}/{port} && echo connected &&
+              printf 'GET /2018-06-01/runtime/invocation/next HTTP/1.0\r\n\r\n' >&3; cat <&3"
+        );
+        let mut other = child::async_command("/bin/bash");
+        other.args(["-c", &script]).current_dir("/").uid(NOBODY).gid(NOBODY);
+        let output = match within("the other user's request", other.output()).await {
+            // Only root can become another user. The tool's own user is then all that can be tested.
+            Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => break,
+            output => output.unwrap(),
+        };
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "connected\n", "{host}");
+        tool.prints(&format!("refused a connection of user {NOBODY}")).await;
+    }
+
+    let invocation = own.next().await;
+    assert_eq!(sequences(&invocation.event), all);
+    own.post(&invocation, "response", Value::Null).await;
+    tool.ends(0).await;
+    assert_eq!(laptop.checkpoint().await.as_ref(), all.last());
+}
+
+#[tokio::test]
 async fn an_error_a_crash_and_a_bad_reply_are_attempts() {
     let (mut laptop, all) =
         Laptop::with_records(&["error", "crash", "skip", "large", "good"]).await;
