@@ -117,6 +117,21 @@ async fn the_program_gets_the_profile_the_region_and_the_endpoint() {
 }
 
 #[tokio::test]
+async fn program_gets_only_the_profile_that_the_tool_uses() {
+    let (mut laptop, _) = Laptop::with_records(&["a"]).await;
+    std::fs::write(laptop.path("config"), "[profile staging]\n[profile production]\n").unwrap();
+    laptop.set([
+        ("AWS_CONFIG_FILE", "config"),
+        ("AWS_PROFILE", "staging"),
+        // boto3 prefers this one.
+        ("AWS_DEFAULT_PROFILE", "production"),
+    ]);
+    let script = "cat >/dev/null; env | grep PROFILE= | grep ^AWS_";
+    let [out, _] = laptop.start(&format!("{DRAIN} --in-memory"), script).ends(0).await;
+    assert_eq!(out, "AWS_PROFILE=staging\n");
+}
+
+#[tokio::test]
 async fn a_schedules_settings_are_not_inherited_and_the_others_are_listed() {
     let mut laptop = Laptop::new(2).await;
     leasehold_testkit::producer::Producer::new(laptop.world.kinesis.client(), STREAM).put(40).await;

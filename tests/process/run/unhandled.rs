@@ -38,6 +38,7 @@ async fn doubtful_success_stops_the_run_without_a_retry() {
     let throws = r#"cat >/dev/null; echo '{"errorMessage": "down", "errorType": "OSError"}'"#;
     for (script, reports_failures, part) in [
         (":", "true", "without reading its batch"),
+        ("dd bs=10 count=1 of=part", "true", "only a part of its batch, which may repeat"),
         (throws, "true", "printed Lambda's error document"),
         (throws, "false", "printed Lambda's error document"),
     ] {
@@ -62,7 +63,7 @@ async fn true_and_printed_records_or_logs_stop_nothing() {
     for program in [
         &["true"][..],
         &["tail", "-n", "1"],
-        &["head", "-c", "1"],
+        &["head", "-n", "1"],
         &["sh", "-c", &printing(r#"{"order": 7, "errorMessage": "declined"}"#)],
         &["sh", "-c", &printing(r#"{"errorMessage": "retrying", "level": "WARN"}"#)],
     ] {
