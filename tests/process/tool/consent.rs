@@ -193,6 +193,44 @@ async fn run_leaves_a_deployed_readers_records_unless_it_is_confirmed() {
 }
 
 #[tokio::test]
+async fn run_leaves_the_records_of_a_reader_that_is_yet_to_start() {
+    const RUN: &str = "run --since trim_horizon --no-follow";
+    let play = async |preparation: &str, passed: usize| {
+        let world = world(1).await;
+        let (tool, all) = (Tool::of(&world), put(&world, 3).await);
+        world.dynamo.create_table("kcl", "leaseKey", None).await;
+        let lease = [("leaseKey", S(SHARD.into())), ("checkpoint", S(all[0].clone()))];
+        let lease = lease.map(|(name, value)| (name.to_owned(), value));
+        world.dynamo.put_items("kcl", &[lease.into()]).await;
+        tool.ok(&format!("{} --apply --yes", preparation.replace("FIRST", &all[0]))).await;
+
+        let error = tool.refuses_a_script(&world, &format!("{RUN} -- cat")).await;
+        assert!(error.contains("the reader that is to start there will not get"), "{error}");
+        assert!(tool.ok(&format!("{RUN} --in-memory -- cat")).await.contains(&all[2]));
+        assert!(tool.ok(&format!("{RUN} --namespace trial -- cat")).await.contains(&all[2]));
+        assert_eq!(handled(&world).await, all[passed..], "{preparation}");
+    };
+    tokio::join!(
+        play("import --from kcl", 1),
+        play("reset --shard 0 --after FIRST", 1),
+        play("reset --to trim_horizon", 0),
+        play("reset --to 2h", 0)
+    );
+}
+
+#[tokio::test]
+async fn run_asks_nothing_about_new_rows_or_its_own() {
+    let world = world(1).await;
+    let (tool, all) = (Tool::of(&world), put(&world, 1).await);
+    let run = "run --since trim_horizon --no-follow -- cat";
+    tool.ok("pause").await;
+    tool.ok("resume").await;
+    assert!(tool.ok(run).await.contains(&all[0]));
+    tool.ok(REWIND).await;
+    assert!(tool.ok(run).await.contains(&all[0]));
+}
+
+#[tokio::test]
 async fn run_asks_before_it_commits_beside_a_deployed_reader() {
     let world = world(1).await;
     let tool = Tool::of(&world).with(TABLES, "totals");
@@ -269,4 +307,28 @@ async fn restore_of_another_tables_file_says_that_it_skips() {
 
     tool.ok("resume").await;
     assert_eq!(handled(&world).await, all);
+}
+
+#[tokio::test]
+async fn restore_shortens_the_texts_of_a_file() {
+    let world = world(1).await;
+    let tool = Tool::of(&world);
+    half_handled(&world).await;
+    let saved = tool.positions().await;
+    let long = "x".repeat(1 << 20);
+    let changes: [fn(&mut Value, &str); 5] = [
+        |file, long| file["table"] = long.into(),
+        |file, long| file["stream"] = long.into(),
+        |file, long| file["version"] = long.into(),
+        |file, long| file["shards"][SHARD][long] = 1.into(),
+        |file, long| file["shards"][long] = file["shards"][SHARD].clone(),
+    ];
+    for change in changes {
+        let mut changed = saved.clone();
+        change(&mut changed, &long);
+        let (_file, restore) = restoring(&changed);
+        let printed = wait::output(tool.command(&restore)).await.stderr;
+        assert!(printed.len() < 5_000, "{} bytes", printed.len());
+        assert!(String::from_utf8(printed).unwrap().contains("xxx"));
+    }
 }

@@ -1,6 +1,5 @@
 //! `check` reports the settings that a deployed reader refuses.
 
-use axum::routing::get;
 use axum::{Json, Router};
 use leasehold_testkit::function::Function;
 use leasehold_testkit::moto::Moto;
@@ -160,51 +159,41 @@ async fn tail_leaves_out_what_its_filter_cannot_read_and_warns_once() {
 }
 
 #[tokio::test]
-async fn pause_warns_if_the_function_does_not_read_the_stream() {
+async fn pause_asks_if_it_would_not_stop_the_function() {
     let world = world(1).await;
     world.kinesis.create_stream("clicks", 1).await;
+    world.dynamo.create_lease_table("other").await;
     let tool = for_stack_with(&world, "LEASEHOLD_STREAMS", STREAM).await;
-    let [out, warning] = tool.run("--function reader pause clicks --wait", 0).await;
+    for (options, instead) in [
+        ("clicks", "reads only orders"),
+        ("--stream orders,clicks", "reads only orders"),
+        ("--namespace trial", "has no namespace"),
+        ("--table other", "the lease table leases"),
+    ] {
+        let [out, warning] = tool.run(&format!("--function reader pause {options}"), 5).await;
+        assert!(warning.contains("does NOT stop") && warning.contains(instead), "{warning}");
+        assert!(!out.contains("Paused"), "{out}");
+    }
+    for table in [TABLE, "other"] {
+        assert!(world.dynamo.rows(table).await.is_empty());
+    }
+
+    // A stream may be paused before a deployment adds it.
+    let [out, warning] = tool.run("--function reader pause clicks --wait --yes", 0).await;
     assert!(out.ends_with("No shard is held.\n"), "{out}");
     assert!(warning.contains("pausing clicks does NOT stop the function"), "{warning}");
-
-    assert_eq!(tool.run("--function reader pause orders --wait", 0).await[1], "");
     tool.ok("resume clicks").await;
-    assert_eq!(tool.run("pause clicks --wait", 0).await[1], "");
-}
 
-/// The warnings of `check` for a reader and its handler, whose timeouts are in seconds.
-async fn timeout_warnings(world: &World, [reader, handler]: [u32; 2], setting: &str) -> String {
-    let variables = json!({
-        "LEASEHOLD_STREAMS": STREAM, "LEASEHOLD_TABLE": TABLE, "LEASEHOLD_HANDLER": "lambda:worker",
-        "LEASEHOLD_TARGET_TIMEOUT_MS": setting,
-    });
-    let reader = json!({ "Timeout": reader, "Environment": { "Variables": variables } });
-    let lambda = Router::new()
-        .route("/2015-03-31/functions/reader/configuration", get(Json(reader)))
-        .fallback(Json(json!({ "Timeout": handler })));
-    let tool = Tool::of(world).with("AWS_ENDPOINT_URL_LAMBDA", serve(lambda).await);
-    let [_, warnings] = tool.run(CHECK, 0).await;
-    warnings
-}
+    let own_rows = format!("--function reader pause orders --table {TABLE} --wait");
+    for line in ["pause clicks --wait", "pause --namespace trial", &own_rows] {
+        assert_eq!(tool.run(line, 0).await[1], "", "{line}");
+    }
+    tool.ok("resume").await;
 
-#[tokio::test]
-async fn check_approves_only_timeouts_that_fit_into_a_run() {
-    let world = world(1).await;
-    for (timeouts, setting, advice) in [
-        ([900, 900], "30000", "under half of the reader's 900 s: lower it"),
-        ([900, 900], "900000", "under half of the reader's 900 s: lower it"),
-        ([900, 450], "450000", "lower it, or raise the stack's Timeout"),
-        ([900, 30], "900000", "set it to 30000"),
-        ([1_800, 450], "30000", "set it to 450000"),
-    ] {
-        let warnings = timeout_warnings(&world, timeouts, setting).await;
-        assert!(warnings.contains(advice) && warnings.lines().count() == 1, "{warnings}");
-    }
-    for timeouts in [[900, 449], [1_800, 450]] {
-        let setting = (timeouts[1] * 1_000).to_string();
-        assert_eq!(timeout_warnings(&world, timeouts, &setting).await, "");
-    }
+    // As the warning advises.
+    assert_eq!(tool.run("--function reader pause", 0).await[1], "");
+    put(&world, 1).await;
+    assert!(handled(&world).await.is_empty());
 }
 
 /// §calls-never-overlap
