@@ -150,6 +150,24 @@ async fn script_needs_yes_and_is_warned_of_another_function() {
 }
 
 #[tokio::test]
+async fn terminal_is_asked_once() {
+    for (function, options) in
+        [("billing", ""), ("worker", ""), ("billing", "-- cat"), ("worker", "--from FILE")]
+    {
+        let incident = failures_of(&[Some(function)]).await;
+        let file = incident.folder.path().join("skipped").display().to_string();
+        let line = format!("{DRY_RUN} --apply {}", options.replace("FILE", &file));
+        let declined = incident.tool.declining(&line).await;
+        assert!(declined.screen.contains("UNFILTERED"), "{declined:?}");
+        assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
+
+        let agreed = incident.tool.agreeing(&line, 0).await;
+        assert_eq!(agreed.questions(), ["Redrive anyway?"], "{line}");
+        assert!(agreed.screen.contains("1 record applied"), "{agreed:?}");
+    }
+}
+
+#[tokio::test]
 async fn files_and_exports_only_name_the_functions() {
     let incident = failures_of(&[Some("worker"), Some("billing")]).await.editing_with("s/2$/20/");
     for options in ["--export copy", "--from skipped --apply --yes", "--from skipped --edit"] {
@@ -223,10 +241,6 @@ pub(super) async fn answer(
         .args(line.split(' ').filter(|word| *word != "--yes"));
     let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut screen = process.stdout.take().unwrap();
-    if line.contains("--include-mapping") {
-        // That option's own question comes first.
-        process.stdin.as_mut().unwrap().write_all(b"y\n").await.unwrap();
-    }
     let mut shown = Vec::new();
     while !String::from_utf8_lossy(&shown).contains("Redrive anyway?") {
         let read = within("the question", screen.read_buf(&mut shown)).await.unwrap();

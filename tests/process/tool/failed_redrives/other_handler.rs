@@ -1,9 +1,10 @@
-//! A file of one reader that is redriven to another reader's handler, which is `worker` (§redrive-own-records).
+//! Records that are redriven to another handler than their own (§redrive-own-records). The reader's is `worker`.
 
 use super::mappings::{EDITOR_OPENS, FUNCTION, answer};
 use super::*;
 
 const WARNING: &str = "the second gets them TWICE";
+const LOSS: &str = "NEVER gets them";
 
 async fn failure_in(function: Option<&str>) -> Incident {
     let incident = Incident::start(1).await;
@@ -62,4 +63,62 @@ async fn terminal_asks_before_another_handler_gets_a_file() {
 
     assert_eq!(answer(&incident, &line, "y\n", async {}).await, Some(0));
     assert_eq!(incident.applied().await, [1]);
+}
+
+#[tokio::test]
+async fn only_copy_goes_to_another_handler_only_with_consent() {
+    let play = async |from: &str| {
+        let incident = failure_in(Some("worker")).await;
+        for target in ["--handler lambda:other", "-- cat", "--runtime -- cat", "--edit -- cat"] {
+            incident.run(&format!("leasehold redrive {from} --apply {target}"), 5).await;
+            let printed = incident.printed();
+            assert!(printed.contains(&format!("lambda:worker {LOSS}")), "{printed}");
+            assert_eq!(incident.storage().documents.len(), 1);
+            assert_eq!(incident.storage().received, 0);
+        }
+
+        // As the warning advises for a trial.
+        incident.run(&format!("leasehold redrive {from} --export copy"), 0).await;
+        incident.run("leasehold redrive --from copy --apply -- tee trial", 0).await;
+        assert_eq!(incident.read("trial").lines().count(), 1);
+        incident.run(&format!("leasehold redrive {from} --apply"), 0).await;
+        assert_eq!(incident.applied().await, [1]);
+
+        incident.store(&incident.batch(0, &[2], &[]));
+        incident.run(&format!("leasehold redrive {from} --apply --yes -- cat"), 0).await;
+        assert!(incident.printed().contains(LOSS) && incident.storage().documents.is_empty());
+    };
+    tokio::join!(play(QUEUE), play(BUCKET));
+}
+
+#[tokio::test]
+async fn batches_name_the_handler_if_no_setting_does() {
+    let mut incident = failure_in(Some("worker")).await;
+    incident.tool.0.retain(|(name, _)| name != "LEASEHOLD_HANDLER");
+    for target in ["--handler lambda:other", "-- cat"] {
+        let error = incident.run(&format!("leasehold redrive {QUEUE} --apply {target}"), 5).await;
+        assert!(error.contains(&format!("function:worker {LOSS}")), "{error}");
+        assert!(incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty());
+    }
+    incident.run("leasehold redrive --apply --handler lambda:worker", 0).await;
+    assert_eq!(incident.applied().await, [1]);
+}
+
+#[tokio::test]
+async fn own_function_a_file_and_a_reader_without_one_ask_nothing() {
+    let own_arn = "--handler lambda:arn:aws:lambda:us-east-1:000000000000:function:worker:7";
+    for (variable, value, target) in [
+        ("HANDLER", "lambda:worker:live", "--handler lambda:worker:fixed"),
+        ("HANDLER", "lambda:worker", own_arn),
+        ("HANDLER", "lambda:worker", "--handler jsonl:moved"),
+        ("HANDLER", "count", "-- cat"),
+        ("HANDLER", "count", "--handler lambda:other"),
+        ("TUMBLING_WINDOW_IN_SECONDS", "60", "--handler lambda:other"),
+    ] {
+        let incident =
+            failure_in(Some("worker")).await.with(&format!("LEASEHOLD_{variable}"), value);
+        incident.run(&format!("leasehold redrive --apply {target}"), 0).await;
+        assert!(!incident.printed().contains(LOSS), "{target}: {}", incident.printed());
+        assert!(incident.storage().documents.is_empty(), "{target}");
+    }
 }

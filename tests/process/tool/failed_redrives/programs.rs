@@ -45,9 +45,47 @@ async fn program_that_reads_no_batch_is_rejected() {
 }
 
 #[tokio::test]
+async fn program_that_reads_only_a_part_is_rejected() {
+    // The second batch is larger than a pipe's buffer.
+    for (records, part) in [(2, 100), (1_000, 65_536)] {
+        let incident = Incident::start(1).await.with("LEASEHOLD_HANDLER", "count");
+        let numbers = Vec::from_iter(1..=records);
+        let documents = incident.batch(0, &numbers, &[]);
+        incident
+            .store_text(documents.documents(Fit::within(1 << 20)).next().unwrap().unwrap().json);
+        let redrive = "leasehold redrive --apply --batch-size 1000";
+        for options in [QUEUE, BUCKET, FILE, "--keep-going"] {
+            let line = format!("{redrive} {options} -- dd bs={part} count=1");
+            let error = incident.run(&line, 2).await;
+            assert!(error.contains("only a part of its batch, which may repeat"), "{error}");
+            assert!(
+                incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty()
+            );
+        }
+
+        incident.run(&format!("{redrive} -- tee event"), 0).await;
+        let event: Value = serde_json::from_str(&incident.read("event")).unwrap();
+        assert_eq!(event["Records"].as_array().unwrap().len(), numbers.len());
+    }
+}
+
+#[tokio::test]
+async fn final_line_feed_may_stay_unread() {
+    let incident = Incident::start(1).await.with("LEASEHOLD_HANDLER", "count");
+    incident.store(&incident.batch(0, &[1], &[]));
+    incident.run(&format!("leasehold redrive {FILE} --apply -- tee event"), 0).await;
+    let length = incident.read("event").len();
+    for (unread, code) in [(2, 2), (1, 0)] {
+        let line = format!("leasehold redrive --apply -- dd bs=1 count={}", length - unread);
+        incident.run(&line, code).await;
+        assert_eq!(incident.storage().documents.is_empty(), code == 0);
+    }
+}
+
+#[tokio::test]
 async fn rejected_program_leaves_no_pause_of_unpark() {
     let incident = with_bare_handler().await;
-    incident.run("leasehold redrive --apply --unpark -- sh app.py", 2).await;
+    incident.run("leasehold redrive --apply --unpark --yes -- sh app.py", 2).await;
     assert!(!incident.tool.ok("status").await.contains("PAUSED"));
 
     incident.run("leasehold redrive --apply --unpark", 0).await;
@@ -70,7 +108,7 @@ async fn rejection_names_the_file_that_has_the_edits() {
 async fn command_true_discards_the_records() {
     for program in ["true", "/usr/bin/true"] {
         let incident = with_bare_handler().await;
-        incident.run(&format!("leasehold redrive --apply -- {program}"), 0).await;
+        incident.run(&format!("leasehold redrive --apply --yes -- {program}"), 0).await;
         assert!(incident.printed().contains("3 records applied"), "{}", incident.printed());
         assert!(incident.storage().documents.is_empty());
     }

@@ -85,6 +85,24 @@ async fn release_asks_if_it_cannot_rule_waiting_records_out() {
 }
 
 #[tokio::test]
+async fn release_asks_while_messages_are_delayed() {
+    let incident = paused().await.with("LEASEHOLD_ON_FAILURE", QUEUE.trim_start_matches("--from "));
+    incident.store(&incident.batch(0, &[1], &[]));
+    incident.storage().delayed.insert(1);
+    assert_release_asks(&incident.tool, "wait for its delivery delay, and redrive first").await;
+    assert!(is_parked(&incident, "key").await);
+
+    let [_, warning] = incident.tool.run("parked --release idle --yes", 0).await;
+    assert!(warning.contains("would OVERTAKE"), "{warning}");
+
+    incident.storage().delayed.clear();
+    incident.tool.ok("redrive --apply").await;
+    assert_eq!(incident.tool.run("parked --release key", 0).await[1].matches("warning").count(), 0);
+    assert!(!is_parked(&incident, "key").await);
+    assert_eq!(incident.applied().await, [1]);
+}
+
+#[tokio::test]
 async fn release_asks_if_the_stream_is_resumed_during_its_search() {
     let incident = paused().await.with("LEASEHOLD_ON_FAILURE", QUEUE.trim_start_matches("--from "));
     let queue = FaultProxy::start(&serve_storage(incident.storage.clone()).await).await;

@@ -17,6 +17,8 @@ const RETENTION: Duration = Duration::from_secs(4 * 86_400);
 pub(super) struct Storage {
     pub(super) documents: BTreeMap<usize, String>,
     pub(super) hidden: BTreeSet<usize>,
+    /// The messages whose delivery delay has not ended.
+    pub(super) delayed: BTreeSet<usize>,
     /// How many messages were received, with repeats.
     pub(super) received: usize,
     /// The messages that reach the queue's retention right after they are received. They still count as hidden.
@@ -98,6 +100,7 @@ impl Storage {
                 reply["Attributes"] = json!({
                     "ApproximateNumberOfMessages": (self.visible().count() + self.expired).to_string(),
                     "ApproximateNumberOfMessagesNotVisible": self.hidden.len().to_string(),
+                    "ApproximateNumberOfMessagesDelayed": self.delayed.len().to_string(),
                     "MessageRetentionPeriod": RETENTION.as_secs().to_string(),
                 });
             }
@@ -130,7 +133,10 @@ impl Storage {
     }
 
     fn visible(&self) -> impl Iterator<Item = usize> {
-        self.documents.keys().copied().filter(|id| !self.hidden.contains(id))
+        self.documents
+            .keys()
+            .copied()
+            .filter(|id| !self.hidden.contains(id) && !self.delayed.contains(id))
     }
 
     fn receive(&mut self, id: usize) -> Value {
