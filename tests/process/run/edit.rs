@@ -51,7 +51,9 @@ impl Laptop {
     fn edited_files(&self) -> Vec<String> {
         let names = self.directory.path().read_dir().unwrap();
         let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        names.filter(|name| name.starts_with("edited-orders")).collect()
+        names
+            .filter(|name| name.starts_with("edited-orders") && !name.ends_with(".redriven"))
+            .collect()
     }
 
     fn drafts(&self) -> Vec<String> {
@@ -90,7 +92,7 @@ echo the editor has saved
     Running::start(write).ends(0).await;
     laptop.set([("VISUAL", editor.to_str().unwrap()), ("EDITOR", "false")]);
 
-    let handler = format!("test -s edited-orders-* && {HANDLER}");
+    let handler = format!("test -s edited-orders-*.jsonl && {HANDLER}");
     let [report, _] = laptop.start(&format!("{EDIT} --json"), &handler).ends(0).await;
     assert_eq!(laptop.delivered(), ["healthy\r\n", &LONG.replace(r#""two""#, "2")]);
     let [edited] = &laptop.edited_files()[..] else { panic!("one new file") };
@@ -219,7 +221,7 @@ async fn only_the_image_of_a_tables_change_differs_after_its_edit() {
     std::fs::write(laptop.path("bare"), bare.to_string()).unwrap();
 
     laptop.edit_with_sed(r#"s/"S":"two"/"N":"2"/"#);
-    for from in ["failed", "bare --include-mapping --yes"] {
+    for from in ["failed --yes", "bare --include-mapping --yes"] {
         std::fs::remove_file(laptop.path("events")).unwrap();
         laptop.start(&format!("redrive --from {from} --edit --apply"), HANDLER).ends(0).await;
         assert_eq!(Value::from(laptop.delivered_entries()), expected, "{from}");

@@ -116,14 +116,17 @@ async fn each_stack_redrives_only_its_own_records() {
 async fn shared_fifo_queue_releases_no_key_and_lets_no_child_overtake() {
     let queue = queue("two-stacks-parked.fifo").await;
     let Stacks { world, ours, other, .. } = &Stacks::start(&queue.arn, false).await;
-    let [_, error] = ours.run("redrive --apply --unpark -- true", 1).await;
+    let [_, error] = ours.run("redrive --apply --unpark --yes -- true", 1).await;
     assert!(error.contains("can hide") && error.contains("no key was released"), "{error}");
 
-    ours.clone().with("LEASEHOLD_PARK_FAILING_KEYS", true).run("redrive --apply -- true", 1).await;
+    ours.clone()
+        .with("LEASEHOLD_PARK_FAILING_KEYS", true)
+        .run("redrive --apply --yes -- true", 1)
+        .await;
 
     // This shard is not listed, so it may be a child.
     redrive::given_up(world, &queue.arn, &[redrive::failed(world, 1, &[7])]).await;
-    let [_, error] = ours.run("redrive --apply -- true", 1).await;
+    let [_, error] = ours.run("redrive --apply --yes -- true", 1).await;
     assert!(error.contains("can hide"), "{error}");
     other.exported("--shard 0").await;
     assert_eq!(sequences(&ours.exported("").await), ["7"]);

@@ -60,7 +60,7 @@ async fn programs_own_exit_puts_the_record_first() {
         ("os._exit(137)", false),
         ("os.kill(os.getpid(), 9)", false),
     ] {
-        let incident = Incident::start(1).await;
+        let incident = Incident::start(1).await.with("LEASEHOLD_HANDLER", "count");
         incident.store(&incident.batch(0, &NUMBERS, &[3]));
         let app = format!(
             "import base64, os

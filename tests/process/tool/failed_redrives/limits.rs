@@ -166,7 +166,8 @@ async fn killed_program_finishes_with_a_longer_wait() {
     let incident =
         Incident::start(1).await.with("LEASEHOLD_TARGET_TIMEOUT_MS", "1000").with("DELAY", "900");
     incident.store(&incident.batch(0, &[1], &[]));
-    let error = incident.run("leasehold redrive --apply -- sh -c 'sleep $DELAY; cat'", 1).await;
+    let error =
+        incident.run("leasehold redrive --apply --yes -- sh -c 'sleep $DELAY; cat'", 1).await;
 
     // The first delay was longer only so that no stall of the tool could let the program finish.
     let incident = incident.with("LEASEHOLD_TARGET_TIMEOUT_MS", "600000").with("DELAY", "2");

@@ -58,7 +58,7 @@ async fn programs_misspelled_failure_keeps_the_batch() {
     let script =
         r#"cat >/dev/null; echo working; echo '{"batchItemFailure": [{"itemIdentifier": "2"}]}'"#;
     std::fs::write(incident.folder.path().join("handle"), script).unwrap();
-    let error = incident.run(&format!("{APPLY} -- sh handle"), 1).await;
+    let error = incident.run(&format!("{APPLY} --yes -- sh handle"), 1).await;
     assert!(error.contains(CAUSE), "{error}");
     assert_eq!(incident.storage().documents.len(), 1);
 }
@@ -113,6 +113,6 @@ async fn state_fails_its_batch_only_with_windows() {
     assert_eq!(windowed.applied().await, [1, 2]);
 
     for line in [printing(&state), function] {
-        replying(state.clone()).await.run(&line, 0).await;
+        replying(state.clone()).await.with("LEASEHOLD_HANDLER", "count").run(&line, 0).await;
     }
 }
