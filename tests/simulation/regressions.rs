@@ -28,6 +28,16 @@ fn left_call_overlaps_no_later_one() {
     assert!(assert_holds(plan).count("goes on without its caller") > 0);
 }
 
+/// §calls-never-overlap
+#[test]
+fn late_call_overlaps_no_later_one() {
+    let mut plan = throttled_storm(5);
+    plan.settings.form = Form::Function;
+    plan.settings.timeout_ms = Some(3_000);
+    plan.settings.batch_size = 7;
+    assert!(assert_holds(plan).count("a function starts late") > 0);
+}
+
 /// §parked-keys
 #[test]
 fn parked_key_outlasts_a_lost_lease() {
