@@ -12,6 +12,7 @@ module "orders" {{
   package              = "function.zip"
   stream_name          = "orders"
   target_function_name = "handle"
+  target_timeout_ms    = 5000
   start_at             = "trim_horizon"
   {}
 }}
@@ -42,9 +43,6 @@ class State(OnMoto):
         self.assertIn(", 0 destroyed", self.tool("apply", "-auto-approve"))
 
     def update(self):
-        """Follows the changelog's step for a handler function."""
-        caller = self.folder / "main.tf"
-        caller.write_text(caller.read_text().replace("  start_at ", "  target_timeout_ms = 5000\n  start_at "))
         self.apply_module({path: path.read_text() for path in release.ROOT.glob("deploy/terraform/*.tf")})
 
     def test_the_defaults_keep_their_resources_and_positions(self):

@@ -7,7 +7,7 @@ use crate::left_calls::site::{Site, Source};
 #[ignore = "needs the function of an earlier release: make upgrade"]
 async fn earlier_release_takes_a_row_released_during_the_wait() {
     let site = Site::start(Source::Kinesis, |_| secs(0)).await;
-    let timeout = secs(300);
+    let timeout = secs(45);
     site.put("a", 1).await;
     let crashing = site.reader(timeout).spawn().await;
     site.begin_run(&crashing, "crashing", secs(900)).await;
@@ -30,6 +30,7 @@ async fn earlier_release_takes_a_row_released_during_the_wait() {
     assert_eq!(summary["records"], 1, "{summary:#}");
     assert!(site.has_sent(2));
     let output = old.output();
+    assert!(output.contains("waiting_for_earlier_call"), "{output}");
     assert!(!output.contains("invalid_row") && !output.contains("attribute_ignored"), "{output}");
     processes::assert_unowned(&site.world).await;
 }
