@@ -24,6 +24,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
+use super::health::Probe;
 use super::*;
 use crate::processes::{binary, millis, secs};
 
@@ -241,7 +242,8 @@ async fn other_commands_respect_an_interrupted_backfill() {
     }
     assert_eq!(within("its end", child.wait()).await.unwrap().code(), Some(1));
     assert_has(&notes, ["sums cannot be exact", "a bad item", "continues after 0 of 1"]);
-    assert!(tool.ok("status").await.contains("PAUSED by a backfill: 0 of 1 items delivered"));
+    let probe = Probe::new(tool, "");
+    probe.assert_has("backfill", "PAUSED by a backfill: 0 of 1 items delivered").await;
     let paused = orders.world.dynamo.row(TABLE, "orders@dynamodb").await.unwrap();
     assert!(paused["paused"].as_s().unwrap().starts_with("editing by backfill-"));
     for command in ["reset --to latest --apply", "resume", "redrive --from /dev/null --apply"] {
@@ -250,14 +252,16 @@ async fn other_commands_respect_an_interrupted_backfill() {
     assert!(tool.ok("clean --apply").await.contains("Nothing to delete"));
     assert!(tool.run("resume --force", 0).await[1].contains("the view is INCOMPLETE"));
     assert_eq!(orders.spools.path().read_dir().unwrap().count(), 0);
-    let status = tool.ok("status").await;
-    assert!(status.contains("view is INCOMPLETE") && !status.contains("PAUSED"), "{status}");
+    probe.assert_has("incomplete_view", "view is INCOMPLETE").await;
+    probe.assert_lacks("backfill").await;
+    probe.assert_lacks("paused").await;
     assert_has(&tool.run("check", 0).await[1], ["is INCOMPLETE"]);
     assert!(orders.status().await["incomplete_since"].is_u64());
 
     orders.put(0, AttributeValue::S("cured".into())).await;
     tool.ok(APPLY_INEXACT).await;
     assert!(orders.status().await["incomplete_since"].is_null());
+    probe.assert_lacks("incomplete_view").await;
     let [_, notes] = tool.run(&format!("{APPLY} --restart --force --yes"), 5).await;
     assert!(notes.contains("totals has items") && !notes.contains("add --force"), "{notes}");
     assert!(!tool.run("resume --force", 0).await[1].contains("INCOMPLETE"));
