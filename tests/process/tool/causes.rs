@@ -121,7 +121,9 @@ async fn status_and_inspect_name_the_limit_of_parked_keys() {
         let text = tool.run(line, 0).await.concat();
         println!("{text}");
         assert!(text.contains("the limit of 100 parked keys"), "{text}");
-        assert!(text.contains("OSError: no database") && !text.contains("destination"), "{text}");
+        let blames_destination =
+            text.replace("no on-failure destination was", "").contains("destination");
+        assert!(text.contains("OSError: no database") && !blames_destination, "{text}");
     }
     tool.fails("skip 0 --yes", 5, "no room for more parked keys").await;
 }

@@ -58,12 +58,13 @@ async fn held_shard_is_shown_and_refused_until_released() {
         status["paused"] == true && shard["state"] == "held" && shard["owner"] == "run-7",
         "{status}"
     );
+    let page = include_str!("../../../docs/internals/tool.md");
+    let documented = String::from_iter(
+        page.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next()),
+    );
     for field in [&status, shard].into_iter().flat_map(|object| object.as_object().unwrap().keys())
     {
-        assert!(
-            include_str!("../../../docs/internals/tool.md").contains(&format!("| `{field}` |")),
-            "{field}"
-        );
+        assert!(documented.contains(&format!("`{field}`")), "{field}");
     }
     tool.ok("resume").await;
     assert!(!tool.ok("status").await.contains("PAUSED"));
