@@ -220,28 +220,27 @@ impl Destination for OwnQueue {
 
 #[seeded::test]
 async fn large_record_waits_if_a_users_destination_cannot_hold_it() {
-    let large = "x".repeat(5_000);
+    let large: &str = "x".repeat(5_000).leak();
+    let poison: &[&str] = vec![large].leak();
     for (lanes, uses_bucket) in [(1, false), (1, true), (10, false), (10, true)] {
-        let scene = scene_with(&["bad"]);
-        scene.stream.put(&scene.shard(0), "key", large.clone()).unwrap();
+        let scene = scene_with(&[large, "a"]);
         let queue = OwnQueue::default();
         let unlimited = to(queue.clone(), lanes);
         let limited = unlimited.clone().maximum_retry_attempts(0);
         for _ in 0..2 {
-            let error = run(&scene, &limited, &["bad"]).await.unwrap_err();
+            let error = run(&scene, &limited, poison).await.unwrap_err();
             assert!(error.contains("remove the limits on retries and age"), "{error}");
         }
-        assert_eq!(queue.0.lock().unwrap().len(), 0);
 
         let bucket = Letters::default();
-        let arrived = if uses_bucket {
-            run(&scene, &limited.on_failure(bucket.clone()), &["bad"]).await.unwrap();
-            letters_in_order(&bucket).into_iter().map(|(text, _)| text).collect()
+        if uses_bucket {
+            run(&scene, &limited.on_failure(bucket.clone()), poison).await.unwrap();
         } else {
             run(&scene, &unlimited, &[]).await.unwrap();
-            scene.notes.all()
-        };
-        assert_eq!(arrived, ["bad", large.as_str()]);
+        }
+        let stored = letters_in_order(&bucket).into_iter().map(|(text, _)| text);
+        assert_eq!(Vec::from_iter(stored.chain(scene.notes.all())), [large, "a"]);
+        assert_eq!(queue.0.lock().unwrap().len(), 0);
     }
 }
 
