@@ -38,8 +38,8 @@ const NOT_IN_ROW: [&str; 9] = [
 ];
 
 /// The same for `StreamRow`.
-const NOT_IN_STREAM_ROW: [&str; 4] =
-    ["claimed_by", "claimed_until", "consumption", "target_timeout_ms"];
+const NOT_IN_STREAM_ROW: [&str; 5] =
+    ["claimed_by", "claimed_until", "consumption", "filtered", "target_timeout_ms"];
 
 /// Parts of the keys of rows that are neither a shard's nor a stream's. The Python tests open these too.
 const OTHER_ROWS: [&str; 4] = [":window/", ":receipt:", ":rewinds:", ":backfill"];
