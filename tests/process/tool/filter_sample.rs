@@ -125,8 +125,12 @@ async fn start_decides_whether_a_malformed_record_blocks_a_new_reader() {
     let from = |start: &str| filtering(&world).with(START_AT, start);
     let is_before = "is before the checkpoint or the start";
     let earlier = Timestamp::from_millis(now_ms() - 60_000);
-    put(&world, MALFORMED.as_bytes()).await;
+    for _ in 0..9 {
+        put(&world, MALFORMED.as_bytes()).await;
+    }
     assert_has(&check(&filtering(&world), "", 0).await, &[is_before]);
+    put(&world, MALFORMED.as_bytes()).await;
+    assert_has(&check(&filtering(&world), "", 2).await, &["a new one like it would block"]);
 
     put(&world, SALE.as_bytes()).await;
     let later = Timestamp::from_millis(now_ms() + 1_000);
@@ -144,6 +148,15 @@ async fn start_decides_whether_a_malformed_record_blocks_a_new_reader() {
         world.dynamo.put_row(TABLE, STREAM, [("opened_at".to_owned(), opened_at)].into()).await;
         check(&from("latest"), "", code).await;
     }
+
+    // A run from the horizon has blocked before its first checkpoint, and a later start is deployed.
+    let since = aws_sdk_dynamodb::types::AttributeValue::N("0".to_owned());
+    let key = format!("{STREAM}:{SHARD}");
+    world.dynamo.put_row(TABLE, &key, [("since".to_owned(), since)].into()).await;
+    assert_has(&check(&from(&later.to_string()), "", 0).await, &[is_before]);
+
+    // A tool that does not know the setting goes by the row.
+    assert_has(&check(&filtering(&world), "", 2).await, &["would block its shard"]);
 
     // A reset overrides the setting.
     from("latest").ok("reset --to trim_horizon --apply --yes").await;

@@ -6,6 +6,8 @@ use std::time::Duration;
 const DEFAULT_TIMEOUT: Duration = crate::time::SCHEDULED;
 const MAX_TIMEOUT: Duration = Duration::from_secs(1_800);
 
+const MIN_HANDLER_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub(crate) struct Timeouts {
     /// Known only with `--function`.
     pub(crate) reader: Option<Duration>,
@@ -28,10 +30,19 @@ impl Timeouts {
             ),
         };
         let Some(timeout) = self.handler else {
-            let setting = self.setting.filter(|setting| *setting >= limit)?;
+            let setting = self.setting?;
+            let problem = if setting >= limit {
+                format!(
+                    "not under {half}, so records may wait: lower it together with the handler's timeout"
+                )
+            } else if setting < MIN_HANDLER_TIMEOUT {
+                "less than any function's timeout: set it to the handler's, in milliseconds"
+                    .to_owned()
+            } else {
+                return None;
+            };
             return Some(format!(
-                "LEASEHOLD_TARGET_TIMEOUT_MS is {} ms, which is not under {half}, so records may wait: lower it (the \
-                 stack's TargetTimeoutMs) together with the handler's timeout",
+                "LEASEHOLD_TARGET_TIMEOUT_MS (the stack's TargetTimeoutMs) is {} ms, which is {problem}",
                 setting.as_millis()
             ));
         };
@@ -61,7 +72,7 @@ impl Timeouts {
             setting if setting >= timeout => return None,
             setting => {
                 format!(
-                    "only {} ms, so an old call can overwrite newer results",
+                    "only {} ms, so a call can outlast its run, and without transactions overwrite newer results",
                     setting.as_millis()
                 )
             }

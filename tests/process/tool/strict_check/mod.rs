@@ -38,7 +38,7 @@ async fn check_approves_only_timeouts_that_fit_into_a_run() {
         (900, 900_000, 900, "under half of the reader's 900 s: lower it"),
         (900, 450_000, 450, "lower it, or raise the stack's Timeout"),
         (900, 900_000, 30, "so records may wait: set it to 30000"),
-        (900, 10, 10, "only 10 ms, so an old call can overwrite newer results: set it to 10000"),
+        (900, 10, 10, "overwrite newer results: set it to 10000"),
         (1_800, 30_000, 450, "set it to 450000"),
     ] {
         let tool = for_reader(&world, reader, setting, Some(lasting(handler))).await;
@@ -51,10 +51,12 @@ async fn check_approves_only_timeouts_that_fit_into_a_run() {
 }
 
 #[tokio::test]
-async fn setting_that_fits_no_run_fails_without_the_handlers_timeout() {
+async fn impossible_setting_fails_without_the_handlers_timeout() {
     let world = world(1).await;
     let tool = for_reader(&world, 900, 900_000, None).await;
     tool.fails(CHECK, 2, "900000 ms, which is not under half of the reader's 900 s").await;
+    let tool = for_reader(&world, 900, 10, None).await;
+    tool.fails(CHECK, 2, "10 ms, which is less than any function's timeout").await;
 
     let [_, warning] = for_reader(&world, 900, 30_000, None).await.run(CHECK, 0).await;
     assert!(warning.contains("was not compared") && warning.lines().count() == 1, "{warning}");
