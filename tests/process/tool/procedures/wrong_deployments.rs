@@ -273,12 +273,16 @@ async fn across_reshards(fault: Fault, logging: Logging) {
     incident.repair().await;
 }
 
-/// The old deployment's last run acquires the shard after the operator has deployed.
-async fn after_a_late_old_run(fault: Fault) {
+/// The old deployment's last run acquires the shard after the operator has deployed. If the wrong deployment is also an
+/// upgrade, only the old runs' lines lack the fields.
+async fn after_a_late_old_run(fault: Fault, old_logging: Logging) {
     let mut incident = Incident::start(fault, Logging::Complete).await;
+    incident.log = old_logging.show(&incident.log);
     incident.deploy();
     incident.choose_runs(false);
     incident.write_and_run("late").await;
+    let late = incident.log.split_off(incident.deployed_at);
+    incident.log += &old_logging.show(&late);
     incident.choose_runs(true);
     incident.write_and_run("wrong").await;
     incident.repair().await;
@@ -304,7 +308,7 @@ async fn with_a_complete_log(fault: Fault) {
         Box::pin(after_a_kill(fault, Logging::Complete)),
         Box::pin(inside_an_aggregate(fault)),
         Box::pin(across_reshards(fault, Logging::Complete)),
-        Box::pin(after_a_late_old_run(fault)),
+        Box::pin(after_a_late_old_run(fault, Logging::Complete)),
         Box::pin(after_a_rollback(fault, Logging::Complete))
     );
 }
@@ -314,6 +318,7 @@ async fn with_an_old_log_or_none(fault: Fault) {
         Box::pin(after_a_kill(fault, Logging::WithoutAfterAndDeployment)),
         Box::pin(across_reshards(fault, Logging::WithoutAfterAndDeployment)),
         Box::pin(after_a_rollback(fault, Logging::WithoutAfterAndDeployment)),
+        Box::pin(after_a_late_old_run(fault, Logging::WithoutAfterAndDeployment)),
         Box::pin(across_reshards(fault, Logging::Nothing))
     );
 }
