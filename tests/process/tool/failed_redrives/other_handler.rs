@@ -105,6 +105,20 @@ async fn batches_name_the_handler_if_no_setting_does() {
 }
 
 #[tokio::test]
+async fn batches_name_the_handler_of_a_reader_that_is_configured_in_code() {
+    let incident = failure_in(Some("worker")).await;
+    let configuration =
+        json!({ "FunctionArn": format!("{FUNCTION}:reader"), "Environment": { "Variables": {} } });
+    let answer = move || std::future::ready(axum::Json(configuration.clone()));
+    let lambda = serve(axum::Router::new().fallback(answer)).await;
+    let incident = incident.with("AWS_ENDPOINT_URL_LAMBDA", &lambda);
+    let rows = format!("--stream {STREAM} --table {TABLE}");
+    let line = format!("leasehold --function reader redrive {rows} {QUEUE} --apply -- cat");
+    assert!(incident.run(&line, 5).await.contains(LOSS));
+    assert!(incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty());
+}
+
+#[tokio::test]
 async fn own_function_a_file_and_a_reader_without_one_ask_nothing() {
     let own_arn = "--handler lambda:arn:aws:lambda:us-east-1:000000000000:function:worker:7";
     for (variable, value, target) in [

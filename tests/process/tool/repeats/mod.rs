@@ -187,6 +187,20 @@ async fn edited_file_of_a_dry_run_inherits_the_note() {
 }
 
 #[tokio::test]
+async fn edit_without_a_target_asks_for_the_noted_one() {
+    let mut desk = Desk::start().await;
+    desk.tool.0.retain(|(name, _)| name != "LEASEHOLD_HANDLER");
+    let program = "-- tee -a events";
+    desk.run(&format!("{APPLY} {program}"), 0).await;
+    let printed = desk.run("redrive --from skipped --edit", 5).await;
+    assert!(printed.contains("with that --handler or program"), "{printed}");
+
+    desk.run(&format!("redrive --from skipped --edit {program}"), 0).await;
+    desk.refuses(&format!("redrive --from {} --apply {program}", desk.saved("edited-")[0])).await;
+    assert_eq!(desk.read("events").lines().count(), 2);
+}
+
+#[tokio::test]
 async fn edit_of_a_selection_notes_only_its_lines() {
     let desk = Desk::start().await;
     desk.save(&[(1, [3, 4]), (0, [1, 2])]);
