@@ -55,6 +55,18 @@ async fn refused_settings_are_a_problem_until_corrected() {
         probe.assert_has("settings", part).await;
     }
 
+    let with_timeout = |millis: &str| json!({ "LEASEHOLD_HANDLER": "lambda:handler", "LEASEHOLD_TARGET_TIMEOUT_MS": millis });
+    for (variables, part) in [
+        (json!({ "LEASEHOLD_ON_FAILURE": "https://sqs.example/1/failed" }), "LEASEHOLD_ON_FAILURE"),
+        (json!({ "LEASEHOLD_HANDLER": "lamda:handler" }), "LEASEHOLD_HANDLER"),
+        (with_timeout("30s"), "30s"),
+        (with_timeout("10"), "is 10 ms"),
+        (with_timeout("900000"), "not under half"),
+        (json!({ "LEASEHOLD_START_AT": (now_ms() + 2 * HOUR_MS).to_string() }), "in the future"),
+    ] {
+        Probe::of_function(&world, variables).await.assert_has("settings", part).await;
+    }
+
     // A later release may know the last setting.
     let corrected = json!({
         "LEASEHOLD_HANDLER": "lambda:handler",
@@ -160,6 +172,37 @@ async fn children_are_behind_only_once_their_unfinished_parent_has_left() {
     stopped(&world, SHARD, &sequences[0], 25).await;
     probe.assert_has("lag", "2 shards BEHIND by 1d01h").await;
     assert_eq!(probe.json().await["shards"][0]["lag_ms"], Value::Null);
+    handled(&world).await;
+    probe.assert_healthy().await;
+}
+
+#[tokio::test]
+async fn child_that_no_run_acquires_is_behind_since_its_parent_finished() {
+    let world = world(1).await;
+    put(&world, 2).await;
+    world.kinesis.split(STREAM, SHARD).await;
+    handled(&world).await;
+    for child in world.kinesis.shard_ids(STREAM).await.iter().filter(|id| *id != SHARD) {
+        world.dynamo.delete_row(TABLE, &row_key(child)).await;
+    }
+    edit_row(&world, STREAM, [("opened_at", hours_ago(5))]).await;
+
+    let probe = Probe::of(&world);
+    probe.assert_healthy().await;
+    let strict = Probe::new(&probe.tool, "--max-lag 1s");
+    strict.until("lag since the parent's end", |it| kinds(it) == ["lag"]).await;
+    strict.assert_has("lag", "2 shards BEHIND").await;
+}
+
+#[tokio::test]
+async fn free_checkpoint_without_a_time_is_behind_since_the_first_run() {
+    let world = world(1).await;
+    let sequences = put(&world, 2).await;
+    edit_row(&world, STREAM, [("opened_at", hours_ago(2))]).await;
+    edit_row(&world, &row_key(SHARD), [("checkpoint", S(sequences[0].clone()))]).await;
+
+    let probe = Probe::of(&world);
+    probe.assert_has("lag", "1 shard BEHIND by 2h0").await;
     handled(&world).await;
     probe.assert_healthy().await;
 }
