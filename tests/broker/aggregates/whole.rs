@@ -79,7 +79,11 @@ async fn shard_waits_before_an_aggregate_until_the_user_has_chosen() {
                     error.contains("guides/aggregates.md") && !error.contains("false"),
                     "{error}"
                 );
-                assert!(!error.contains("repair the parked keys"), "{error}");
+                assert_eq!(
+                    error.contains("repair any parked keys"),
+                    setting.contains("Park"),
+                    "{error}"
+                );
             }
             assert_eq!(scene.notes.take(), [purchase(1)], "{setting}");
 
@@ -140,7 +144,7 @@ async fn parked_aggregates_are_to_be_repaired_first() {
     let parked = Edit::Set(["a".to_owned()].into());
     scene.table.edit(&shard, Change { parked, ..Change::default() }).await;
     let error = run(&scene, parking(&letters)).await.unwrap_err();
-    assert!(error.contains("repair the parked keys, and then set Deaggregate"), "{error}");
+    assert!(error.contains("pause, and repair any parked keys; then set Deaggregate"), "{error}");
     assert_eq!(scene.table.row(&shard).await.parked, Some(["a".to_owned()].into()));
 
     scene.table.edit(&shard, Change { parked: Edit::Remove, ..Change::default() }).await;

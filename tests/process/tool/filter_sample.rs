@@ -199,7 +199,10 @@ async fn aggregates_are_sampled_as_the_reader_would_see_them() {
         .with("LEASEHOLD_TARGET_TIMEOUT_MS", 3_000);
     let choosing = |mode| tool.clone().with("LEASEHOLD_DEAGGREGATE", mode);
 
-    assert_has(&check(&tool, "", 2).await, &["block their shards: set Deaggregate"]);
+    assert_has(
+        &check(&tool, "", 2).await,
+        &["block their shards: pause, and repair any parked keys; then set Deaggregate"],
+    );
     assert_has(&check(&choosing(true), "", 0).await, &["matches 1 of 2 records"]);
     let printed = check(&choosing(false), "", 0).await;
     assert_has(&printed, &["matches 1 of 1", "the handler gets all their user records"]);
