@@ -121,8 +121,10 @@ class LateStart(unittest.TestCase):
             verdict = report.verdict("account", PROBES["late-start"], test)
 
         changes = [call.kwargs for call in client.update_function_configuration.call_args_list]
-        self.assertEqual([change["Environment"]["Variables"] for change in changes if "Environment" in change],
-                         [{"TOTALS": "totals", "INIT_SECONDS": "8"}, {"TOTALS": "totals"}])
+        self.assertEqual(
+            [change["Environment"]["Variables"] for change in changes if "Environment" in change],
+            [{"TOTALS": "totals", "INIT_SECONDS": "8"}, {"TOTALS": "totals"}],
+        )
         return ": ".join(verdict)
 
     def test_it_reports_whether_and_when_the_handler_ran(self):
