@@ -6,6 +6,7 @@ use http::uri::Scheme;
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{Builder, Connection, SendRequest};
+use tokio_util::sync::CancellationToken;
 
 use super::connect::Transport;
 use super::error::SendError;
@@ -13,7 +14,22 @@ use super::error::SendError;
 /// The most that a connection reads ahead. hyper's default is about 400 KiB.
 const READ_BUFFER: usize = 64 * 1024;
 
-pub(super) type Http1Driver = Connection<Box<dyn Transport>, SdkBody>;
+/// The half of a connection that does its I/O.
+pub(super) struct Http1Driver {
+    connection: Connection<Box<dyn Transport>, SdkBody>,
+    cut: CancellationToken,
+}
+
+impl Http1Driver {
+    /// Runs until the connection closes, or a call is dropped before its response.
+    pub(super) async fn run(self) -> hyper::Result<()> {
+        tokio::select! {
+            biased;
+            () = self.cut.cancelled() => Ok(()),
+            closed = self.connection => closed,
+        }
+    }
+}
 
 /// Who reads the requests on a connection.
 pub(super) enum RequestTarget {
@@ -26,14 +42,17 @@ pub(super) enum RequestTarget {
 pub(super) struct Http1Sender {
     requests: SendRequest<SdkBody>,
     target: RequestTarget,
+    cut: CancellationToken,
 }
 
 pub(super) async fn handshake(
     transport: Box<dyn Transport>,
     target: RequestTarget,
 ) -> hyper::Result<(Http1Sender, Http1Driver)> {
-    let (requests, driver) = Builder::new().max_buf_size(READ_BUFFER).handshake(transport).await?;
-    Ok((Http1Sender { requests, target }, driver))
+    let (requests, connection) =
+        Builder::new().max_buf_size(READ_BUFFER).handshake(transport).await?;
+    let cut = CancellationToken::new();
+    Ok((Http1Sender { requests, target, cut: cut.clone() }, Http1Driver { connection, cut }))
 }
 
 impl Http1Sender {
@@ -46,7 +65,11 @@ impl Http1Sender {
         mut request: Request<SdkBody>,
     ) -> Result<Response<Incoming>, SendError> {
         address(&mut request, &self.target).map_err(|error| SendError::Invalid(error.into()))?;
-        self.requests.try_send_request(request).await.map_err(|mut failure| {
+        // If this is dropped, hyper would still finish the upload, however late (§calls-never-overlap).
+        let cut_if_dropped = self.cut.clone().drop_guard();
+        let response = self.requests.try_send_request(request).await;
+        cut_if_dropped.disarm();
+        response.map_err(|mut failure| {
             // hyper hands the request back only if it has written none of it.
             let is_unsent = failure.take_message().is_some();
             match failure.into_error() {
