@@ -8,6 +8,8 @@ pub(crate) enum CallStage {
     Starting,
     /// The handler had not replied when the caller's own wait, which `LEASEHOLD_TARGET_TIMEOUT_MS` sets, ran out.
     Overdue,
+    /// Lambda's API gave a server error that names no failure to start, so the function may be running.
+    ServerError,
     /// The handler's program chose to exit instead of replying.
     Exited,
 }
@@ -22,7 +24,11 @@ impl HandlerError {
     /// have applied half of its batch by then.
     pub(crate) fn may_have_run(&self) -> bool {
         let is_refused = self.failed_request().is_some() && !self.is_unanswered();
-        !is_refused && self.0.stage != Some(CallStage::Starting)
+        self.is_server_error() || (!is_refused && self.0.stage != Some(CallStage::Starting))
+    }
+
+    pub(crate) fn is_server_error(&self) -> bool {
+        self.0.stage == Some(CallStage::ServerError)
     }
 
     pub(crate) fn is_overdue(&self) -> bool {

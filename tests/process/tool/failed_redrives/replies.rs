@@ -43,6 +43,31 @@ async fn server_error_or_error_document_keeps_the_batch() {
     }
 }
 
+/// §calls-never-overlap
+#[tokio::test]
+async fn server_error_of_lambda_is_retried_only_after_a_known_timeout() {
+    let failing_once = async || {
+        let incident = Incident::start(1).await;
+        incident.store(&incident.batch(0, &[1], &[]));
+        let mut reply = Some(Reply::refused(500, "InternalFailure", "try again"));
+        incident.fail_calls(move |_| reply.take().map(|reply| (0, reply)));
+        incident
+    };
+
+    let incident = failing_once().await;
+    let error = incident.run(APPLY, 1).await;
+    assert!(error.contains("first wait for the handler's timeout"), "{error}");
+    assert!(incident.applied().await.is_empty());
+    incident.run(APPLY, 0).await;
+    assert_eq!(incident.applied().await, [1]);
+
+    let incident = failing_once().await.with("LEASEHOLD_TARGET_TIMEOUT_MS", "1000");
+    let began = std::time::Instant::now();
+    incident.run(APPLY, 0).await;
+    assert!(began.elapsed().as_secs() >= 11 && incident.printed().contains("may repeat"));
+    assert_eq!(incident.applied().await, [1]);
+}
+
 #[tokio::test]
 async fn misplaced_failure_beside_writes_commits_nothing() {
     let reply = json!({ "TransactItems": [], "batchItemFailure": [{ "itemIdentifier": "2" }] });
