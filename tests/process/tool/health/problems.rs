@@ -74,6 +74,8 @@ async fn refused_settings_are_a_problem_until_corrected() {
         "LEASEHOLD_POLL_NS": "1",
     });
     Probe::of_function(&world, corrected).await.assert_healthy().await;
+    let rust_handler = json!({});
+    Probe::of_function(&world, rust_handler).await.assert_healthy().await;
 }
 
 #[tokio::test]
