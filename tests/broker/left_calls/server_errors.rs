@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold::Run;
+use leasehold::destination::{DestinationError, DestinationErrorKind, FailedBatch};
+use leasehold::{Destination, Run};
 use tokio::time::sleep;
 
 use super::site::{Answer, OK, Request, SERVER_ERROR, Script, Site};
@@ -125,13 +126,18 @@ async fn run_fails_if_the_wait_keeps_leaving_no_time_for_a_retry() {
 
 #[seeded::test]
 async fn final_call_that_keeps_getting_server_errors_names_lambda() {
-    for (timeout, length) in [(14, 30), (8, 18)] {
+    for (timeout, length, is_closed) in [(14, 30, true), (8, 18, true), (14, 30, false)] {
         let site = Site::new(timeout, |_, request| match request.is_final {
             true => SERVER_ERROR.at_once(),
             false => Answer::Reply(r#"{"state":{}}"#).at_once(),
         });
-        // The window of a closed shard ends at once.
-        site.scene.stream.split(&site.shard());
+        // The window ends with its shard, or at a record of a later window.
+        if is_closed {
+            site.scene.stream.split(&site.shard());
+        } else {
+            sleep(secs(20)).await;
+            site.scene.put(&site.shard(), ["b"]);
+        }
         let subscription = subscription().tumbling_window(secs(10));
         let broker = site.scene.broker().subscribe(subscription, site.target());
         broker.run(Run::lasting(secs(length))).await.unwrap();
@@ -139,6 +145,24 @@ async fn final_call_that_keeps_getting_server_errors_names_lambda() {
 
         let error = broker.run(Run::lasting(secs(length))).await.unwrap_err().to_string();
         assert!(error.contains("Lambda's API") && !error.contains("handler"), "{error}");
-        assert!(site.scene.table.attribute(&site.shard(), "blocked").await.is_some());
+        let blocked = site.scene.table.attribute(&site.shard(), "blocked").await;
+        assert!(error.contains("the final call") && blocked.is_some(), "{error}");
     }
+}
+
+struct DeniedQueue;
+
+impl Destination for DeniedQueue {
+    async fn put(&self, _: &FailedBatch) -> Result<(), DestinationError> {
+        Err(DestinationError::new(DestinationErrorKind::Batch, "the queue denies it"))
+    }
+}
+
+#[seeded::test]
+async fn failure_of_the_destination_after_the_wait_is_not_blamed_on_lambda() {
+    let site = Site::new(10, |_, _| Answer::Reset.at_once());
+    let subscription = subscription().maximum_retry_attempts(0).on_failure(DeniedQueue);
+    let broker = site.scene.broker().subscribe(subscription, site.target());
+    let error = broker.run(Run::lasting(secs(120))).await.unwrap_err().to_string();
+    assert!(error.contains("the queue denies it") && !error.contains("Lambda's API"), "{error}");
 }
