@@ -106,6 +106,8 @@ struct Incident {
     /// The latest command's process id, and its standard error so far.
     process: AtomicU32,
     printed: Mutex<Vec<u8>>,
+    /// How long a command is expected to print nothing.
+    silence: std::time::Duration,
     _target: Target,
 }
 
@@ -129,8 +131,19 @@ impl Incident {
             .with("PATH", format!("{}:/usr/bin:/bin", binaries.display()))
             .with("TMPDIR", folder.path().display())
             .with("VISUAL", "sed -i.old -e 's/?$//'");
-        let (process, printed) = Default::default();
-        Self { world, tool, storage, handler, lambda, folder, process, printed, _target: target }
+        let (process, printed, silence) = Default::default();
+        Self {
+            world,
+            tool,
+            storage,
+            handler,
+            lambda,
+            folder,
+            process,
+            printed,
+            silence,
+            _target: target,
+        }
     }
 
     fn with(mut self, name: &str, value: &str) -> Self {
@@ -198,7 +211,7 @@ impl Incident {
         self.printed.lock().unwrap().clear();
         let mut stderr = process.stderr.take().unwrap();
         let mut chunk = Vec::new();
-        while within(line, stderr.read_buf(&mut chunk)).await.unwrap() > 0 {
+        while wait::beyond(self.silence, line, stderr.read_buf(&mut chunk)).await.unwrap() > 0 {
             self.printed.lock().unwrap().append(&mut chunk);
         }
         let printed = self.printed();
