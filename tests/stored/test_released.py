@@ -44,15 +44,15 @@ class ReleasedRow(unittest.TestCase):
     def test_a_pause_without_settings_waits_for_the_timeout_in_the_streams_row(self):
         account = released(self)
         account.load_rows("v15", "continued")
-        # This expiry is still ahead when the tool reads it, however slow the machine is.
+        expiry = int(time.time()) + 10
         account.dynamodb.update_item(
             **SHARD_ROW,
             UpdateExpression="SET lease_expiry = :later",
-            ExpressionAttributeValues={":later": {"N": str((int(time.time()) + 3600) * 1000)}},
+            ExpressionAttributeValues={":later": {"N": str(expiry * 1000)}},
         )
         result = account.run_tool("pause", "--wait")
-        # An expiry counts as one lease ahead at most.
-        self.assertIn("waiting 15 s", result.stderr)
+        # The row's timeout is 5 s, and a cold start 10 s. The table's clock is known only in whole seconds.
+        self.assertGreaterEqual(time.time(), expiry + 14)
         self.assertEqual(result.returncode, 0, result.stderr)
 
 

@@ -27,7 +27,8 @@ class Unreadable(unittest.TestCase):
         inspected = account.run_tool("inspect", "0")
         self.assertEqual(inspected.returncode, 0, inspected.stderr)
         self.assertRegex(inspected.stderr, "note: .*remove Filter")
-        self.assertNotIn("correct the handler", inspected.stderr)
+        # Without the filter's text, the tool cannot rule the handler out at the parking limit.
+        self.assertNotRegex(inspected.stderr, "(?<!or else )correct the handler")
         self.assertNotIn("the handler fails", inspected.stdout)
 
         handled = account.run_function(HANDLER="lambda:handle").handled
