@@ -11,8 +11,10 @@ BENCH := $(CARGO) bench --locked --all-features --bench
 DEV_BENCH := $(CARGO) bench $(EVERYTHING) --profile dev $(OPTIMISED) --bench
 
 # Throughput against a bare loop, and the table of budgets. ARGS="RECORDS PAIRS BYTES"; SOURCE=dynamodb for a table.
+# It measures a copy, because `cargo bench` replaces $(RELEASED) with a build of its own profile and features.
 bench-read: released
-	SHARD_PROCESSOR="$(RELEASED)" $(BENCH) read -- $(ARGS)
+	cp "$(RELEASED)" "$(RELEASED)-measured"
+	SHARD_PROCESSOR="$(RELEASED)-measured" $(BENCH) read -- $(ARGS)
 
 # Exactly-once writes against a bare loop of the same transactions. ARGS="RECORDS PAIRS".
 bench-transactions:
