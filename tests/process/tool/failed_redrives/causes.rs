@@ -21,6 +21,13 @@ enum Cause {
     ArchivedObject,
 }
 
+impl Cause {
+    /// Whether the failed call may still be running. Lambda's `ServiceUnavailable` does not say that it never started.
+    fn leaves_call(self) -> bool {
+        matches!(self, Self::DroppedConnection | Self::LambdaOutage)
+    }
+}
+
 const ALL: &[&str] = &[FILE, QUEUE, BUCKET, UNPARK];
 
 /// Each cause with its sources, its exit code, and words of the help that applies.
@@ -119,7 +126,7 @@ fn assert_fits(cause: Cause, error: &str) {
     );
     assert!(!error.contains("move it out") || cause == Cause::DamagedBatch, "{error}");
     assert_eq!(error.contains("policy"), cause == Cause::DeniedDeletion, "{error}");
-    assert_eq!(error.contains("handler's timeout"), cause == Cause::DroppedConnection, "{error}");
+    assert_eq!(error.contains("handler's timeout"), cause.leaves_call(), "{error}");
 }
 
 #[tokio::test]
@@ -135,7 +142,7 @@ async fn advice_loses_nothing_and_repeats_only_named_batches() {
         if from == FILE {
             assert_eq!(
                 error.contains("may repeat"),
-                matches!(cause, Cause::DroppedConnection | Cause::BrokenHandler),
+                cause.leaves_call() || cause == Cause::BrokenHandler,
                 "{error}"
             );
         }
