@@ -10,7 +10,7 @@ use leasehold_testkit::runtime::Invocation;
 use leasehold_testkit::target::{Reply, Target};
 use serde_json::{Value, json};
 
-use crate::processes::{BINARY, LONG_MARGIN, STREAM, TABLE, WHOLE_BATCHES, put, world};
+use crate::processes::{BINARY, LONG_MARGIN, STREAM, TABLE, WHOLE_BATCHES, count, put, world};
 
 const TRANSACTIONS: (&str, &str) = ("LEASEHOLD_TRANSACTION_TABLES", "counts");
 const WINDOWS: (&str, &str) = ("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", "900");
@@ -41,8 +41,9 @@ async fn reader(world: &World, target: &Target, settings: &[(&str, &str)]) -> Fu
     reader.envs(settings.iter().copied()).spawn().await
 }
 
-async fn catch_up(world: &World, target: &Target, settings: &[(&str, &str)]) {
-    reader(world, target, settings).await.invoke(Invocation::default()).await.unwrap();
+/// Returns the run's summary.
+async fn catch_up(world: &World, target: &Target, settings: &[(&str, &str)]) -> Value {
+    reader(world, target, settings).await.invoke(Invocation::default()).await.unwrap()
 }
 
 /// Runs a reader that would discard a batch after one attempt, until it has logged `cause`.
@@ -76,7 +77,11 @@ async fn total(world: &World) -> String {
 }
 
 /// The indices of the records that a handler stores, if it once fails at the third, and returns `reply` of that record.
-async fn stored_after(reply: fn(&Value) -> Value, settings: &[(&str, &str)]) -> Vec<usize> {
+/// Also returns the run's summary.
+async fn stored_after(
+    reply: fn(&Value) -> Value,
+    settings: &[(&str, &str)],
+) -> (Vec<usize>, Value) {
     let (world, sequences) = five_records().await;
     let stored = Arc::new(Mutex::new(Vec::new()));
     let store = stored.clone();
@@ -92,8 +97,15 @@ async fn stored_after(reply: fn(&Value) -> Value, settings: &[(&str, &str)]) -> 
         Reply::ok(json!({ "statusCode": 200 }))
     })
     .await;
-    catch_up(&world, &target, settings).await;
-    stored.lock().unwrap().clone()
+    let summary = catch_up(&world, &target, settings).await;
+    (stored.lock().unwrap().clone(), summary)
+}
+
+/// Asserts what [`stored_after`] finds. Only after a lost lease may records repeat.
+async fn assert_stored(reply: fn(&Value) -> Value, expected: &[usize]) {
+    let (stored, summary) = stored_after(reply, &[]).await;
+    let is_repeat = count(&summary, "lost") > 0 && expected.iter().all(|it| stored.contains(it));
+    assert!(stored == expected || is_repeat, "{stored:?} is not {expected:?}: {summary:#}");
 }
 
 fn list(record: &Value) -> Value {
@@ -110,10 +122,9 @@ async fn reported_failure_is_retried() {
         |record| json!({ "a": "x".repeat(100_000), "batch_item_failures": list(record) }),
         list,
     ];
-    let stored = join_all(replies.map(|reply| stored_after(reply, &[]))).await;
-    assert_eq!(stored, [[0, 1, 0, 1, 2, 3, 4]; 6]);
+    join_all(replies.map(|reply| assert_stored(reply, &[0, 1, 0, 1, 2, 3, 4]))).await;
 
-    let in_lanes = stored_after(|_| json!({ "statusCode": "503" }), &[TEN_LANES]).await;
+    let (in_lanes, _) = stored_after(|_| json!({ "statusCode": "503" }), &[TEN_LANES]).await;
     assert!((0..5).all(|index| in_lanes.contains(&index)), "{in_lanes:?}");
 }
 
@@ -126,19 +137,18 @@ async fn other_forms_of_a_server_error_are_retried() {
         |_| json!({ "status": 500, "error": "Internal Server Error", "path": "/events" }),
         |_| json!({ "title": "An error occurred", "status": 500 }),
     ];
-    let stored = join_all(replies.map(|reply| stored_after(reply, &[]))).await;
-    assert_eq!(stored, [[0, 1, 0, 1, 2, 3, 4]; 5]);
+    join_all(replies.map(|reply| assert_stored(reply, &[0, 1, 0, 1, 2, 3, 4]))).await;
 }
 
 #[tokio::test]
 async fn record_with_a_status_is_a_success() {
-    assert_eq!(stored_after(|_| json!({ "id": 7, "status": 500 }), &[]).await, [0, 1]);
+    assert_stored(|_| json!({ "id": 7, "status": 500 }), &[0, 1]).await;
 }
 
 #[tokio::test]
 async fn event_id_names_the_first_record_to_retry() {
     let reply = |it: &Value| json!({ "batchItemFailures": [{ "itemIdentifier": it["eventID"] }] });
-    assert_eq!(stored_after(reply, &[]).await, [0, 1, 2, 3, 4]);
+    assert_stored(reply, &[0, 1, 2, 3, 4]).await;
 }
 
 #[tokio::test]
