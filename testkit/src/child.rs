@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use leasehold_loopback::open_files;
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The variables of every child, besides `TMPDIR`.
@@ -62,13 +63,20 @@ pub fn async_command(program: impl AsRef<OsStr>) -> tokio::process::Command {
     command
 }
 
-/// Sends a signal, such as `TERM`, to processes or groups that the test has started. Returns whether they exist.
+/// Sends a signal, such as `TERM`, to processes or groups that the test has started. Returns whether they all exist.
+///
+/// The `targets` are numbers, as for the shell's `kill`. No shell is started, because a busy machine would delay the signal.
 ///
 /// # Panics
-/// If the shell cannot be run.
+/// If the signal is unknown, or a target is not a number.
 pub fn kill(signal: &str, targets: impl std::fmt::Display) -> bool {
-    let line = format!("kill -s {signal} -- {targets}");
-    command("sh").args(["-c", &line]).output().expect("the shell runs").status.success()
+    let signal: Signal = format!("SIG{signal}").parse().expect("a signal's name");
+    let mut all_exist = true;
+    for target in targets.to_string().split_whitespace() {
+        let target = Pid::from_raw(target.parse().expect("the number of a process or a group"));
+        all_exist &= nix::sys::signal::kill(target, signal).is_ok();
+    }
+    all_exist
 }
 
 /// The signals that a child would inherit as ignored.
