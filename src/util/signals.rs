@@ -2,10 +2,11 @@
 
 use std::future::pending;
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// A process that a signal ends exits with this plus the signal's number.
 const KILLED_BY: i32 = 128;
@@ -70,11 +71,19 @@ impl Signals {
     /// Discards repeats of the last signal until its window ends. Returns early with a signal of another kind.
     async fn discard_repeats(&mut self) -> Option<Signal> {
         let (number, reported_at) = self.recent?;
-        // The first signal may make this thread block, to save a file. Its repeat is then noticed late, and comparing
-        // times would count it. A timeout yields a waiting signal even after its deadline.
-        while let Ok(signal) = timeout_at(reported_at + REPEAT_WINDOW, self.receive()).await {
-            if signal.number != number {
-                return Some(signal);
+        // This thread may block to save a file, or stall on a busy machine. A repeat is then noticed late, and comparing
+        // times would count it. So the window ends only after one more tick, in which the runtime collects signals.
+        let mut window = pin!(async {
+            sleep_until(reported_at + REPEAT_WINDOW).await;
+            sleep(Duration::from_millis(1)).await;
+        });
+        loop {
+            tokio::select! {
+                biased;
+                signal = self.receive() => if signal.number != number {
+                    return Some(signal);
+                },
+                () = &mut window => break,
             }
         }
         self.recent = None;

@@ -25,6 +25,8 @@ impl Incident {
 
 /// Sends two signals with a `gap` during the first of two batches. Returns the exit code, and at most how far apart the
 /// signals were. Transactions are on, so that a second signal need not wait for the call.
+///
+/// The tool is stalled when the second signal arrives, as on a busy machine, and notices it late.
 async fn signal_twice(first: &str, gap: Duration, second: &str) -> (Option<i32>, Duration) {
     let incident = Incident::of_two_batches().await.with("LEASEHOLD_TRANSACTION_TABLES", "lists");
     let gate = Gate::new();
@@ -34,10 +36,13 @@ async fn signal_twice(first: &str, gap: Duration, second: &str) -> (Option<i32>,
     held.hit(1).await;
 
     let began = Instant::now();
-    assert!(child::kill(first, process.id().unwrap()));
+    let id = process.id().unwrap();
+    assert!(child::kill(first, id));
     tokio::time::sleep(gap).await;
-    assert!(child::kill(second, process.id().unwrap()));
+    assert!(child::kill("STOP", id) && child::kill(second, id));
     let apart = began.elapsed();
+    tokio::time::sleep(REPEAT_WINDOW * 2).await;
+    assert!(child::kill("CONT", id));
     gate.open();
     (within("the command's end", process.wait()).await.unwrap().code(), apart)
 }
