@@ -65,12 +65,14 @@ pub fn async_command(program: impl AsRef<OsStr>) -> tokio::process::Command {
 
 /// Sends a signal, such as `TERM`, to processes or groups that the test has started. Returns whether they all exist.
 ///
-/// The `targets` are numbers, as for the shell's `kill`. No shell is started, because a busy machine would delay the signal.
+/// As for the shell's `kill`, the `targets` are numbers, and the signal `0` only tests for them. No shell is started,
+/// because a busy machine would delay the signal.
 ///
 /// # Panics
 /// If the signal is unknown, or a target is not a number.
 pub fn kill(signal: &str, targets: impl std::fmt::Display) -> bool {
-    let signal: Signal = format!("SIG{signal}").parse().expect("a signal's name");
+    let signal: Option<Signal> =
+        (signal != "0").then(|| format!("SIG{signal}").parse().expect("a signal's name"));
     let mut all_exist = true;
     for target in targets.to_string().split_whitespace() {
         let target = Pid::from_raw(target.parse().expect("the number of a process or a group"));
