@@ -24,6 +24,9 @@ jobs:
           persist-credentials: false
       # Pinned: warnings are errors, and each release of clippy has new ones.
       - run: rustup toolchain install "$(cat .ci/rust-version)" --profile minimal --component clippy,rustfmt && rustup default "$(cat .ci/rust-version)"
+      - uses: actions/setup-node@8fccf151e3ba8038c300f83b40c8fd1e94f9c5ce # v7.2.0
+        with:
+          node-version-file: .node-version
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
       - run: sudo apt-get update && sudo apt-get install --yes zsh
       - run: .ci/run

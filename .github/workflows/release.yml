@@ -109,6 +109,9 @@ jobs:
         with:
           name: tool-aarch64-macos
           path: out/built/tool-aarch64-macos
+      - uses: actions/setup-node@8fccf151e3ba8038c300f83b40c8fd1e94f9c5ce # v7.2.0
+        with:
+          node-version-file: .node-version
       - run: make dist
         env:
           # The bundles deploy the first.

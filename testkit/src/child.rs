@@ -21,6 +21,9 @@ const VARIABLES: [(&str, &str); 5] = [
     ("AWS_EC2_METADATA_DISABLED", "true"),
 ];
 
+/// The caller's Node, to which `make node` links. A child's `PATH` might have none, or an older one.
+pub const NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../.venv/node");
+
 /// The signals that a job may be started to ignore: by `nohup`, by `&` in a script, or by `$(…)` at a prompt.
 const SIGNALS: [Signal; 7] = [
     Signal::SIGHUP,

@@ -1,7 +1,7 @@
 //! The npm package kinesis-local, run as a Node process.
 //!
 //! Unlike the in-process stand-in it names `ChildShards`, reports lag, limits pages and supports
-//! `ShardFilter`, but it is slow. `tools/bootstrap` installs it and Node into `.venv`.
+//! `ShardFilter`, but it is slow. `make node` installs it into `.venv`.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::output::Output;
 use crate::wait::PATIENCE;
 use crate::{child, client};
 
-/// The variable that names another folder containing `node` and `package/main.js`.
+/// The variable that names another folder containing `package/main.js`.
 const FOLDER: &str = "KINESIS_LOCAL";
 /// Start attempts: a port that was free a moment ago may be in use.
 const TRIES: u32 = 3;
@@ -57,11 +57,10 @@ impl KinesisLocal {
 fn folder() -> PathBuf {
     let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../.venv/kinesis-local");
     let folder = std::env::var_os(FOLDER).map_or_else(default, PathBuf::from);
-    let found = [folder.join("node"), main(&folder)].iter().all(|file| file.exists());
     assert!(
-        found,
-        "this test needs kinesis-local and Node, which are not in {}: run tools/bootstrap (make test-all \
-         does), or set {FOLDER} to a folder with `node` and `package/main.js` in it",
+        main(&folder).exists(),
+        "this test needs kinesis-local, which is not in {}: run `make node` (make test-all does), or set \
+         {FOLDER} to a folder with `package/main.js` in it",
         folder.display()
     );
     folder
@@ -77,7 +76,7 @@ fn free_port() -> u16 {
 }
 
 fn spawn(folder: &Path, plain: u16, tls: u16) -> (Child, Arc<Output>) {
-    let mut command = child::async_command(folder.join("node"));
+    let mut command = child::async_command(child::NODE);
     command.arg(main(folder)).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.env("KINESIS_MOCK_PLAIN_PORT", plain.to_string());
     command.env("KINESIS_MOCK_TLS_PORT", tls.to_string());
@@ -87,7 +86,7 @@ fn spawn(folder: &Path, plain: u16, tls: u16) -> (Child, Arc<Output>) {
     for change in ["CREATE_STREAM", "DELETE_STREAM", "SPLIT_SHARD", "MERGE_SHARDS"] {
         command.env(format!("{change}_DURATION"), "20ms");
     }
-    let mut process = command.spawn().expect("Node can be run");
+    let mut process = command.spawn().expect("`make node` has linked Node");
     let output = Arc::new(Output::default());
     Output::read(&output, process.stdout.take().expect("it is piped"), false);
     Output::read(&output, process.stderr.take().expect("it is piped"), true);

@@ -1,7 +1,4 @@
-"""Runs deploy/cdk/app.ts against the packed library, with other versions of the CDK than the checkout's: `make cdk`.
-
-Node runs the app itself, because the command line that matches the newest version needs Node 22.
-"""
+"""Runs deploy/cdk/app.ts against the packed library, with the oldest and the newest version of the CDK: `make cdk`."""
 
 import json
 import os

@@ -61,7 +61,7 @@ class FunctionErrors(unittest.TestCase):
         role = self.functions.get_function_configuration(FunctionName="python")["Role"]
         code = {"ZipFile": zip_archive({"index.js": NODE.encode()})}
         self.functions.create_function(
-            FunctionName="node", Runtime="nodejs22.x", Handler="index.handler", Timeout=30, Role=role, Code=code
+            FunctionName="node", Runtime="nodejs26.x", Handler="index.handler", Timeout=30, Role=role, Code=code
         )
         for run in "reject", "throw":
             self.assertEqual(self.error("node", run), ("LeaseholdThrottled", "slow down"))

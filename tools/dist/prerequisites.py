@@ -8,10 +8,10 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from . import DistError, version
+from . import ROOT, DistError, version
 from .binaries import read_binary, read_function
 
-OLDEST_NODE = 20
+OLDEST_NODE = int((ROOT / ".node-version").read_text())
 ARCHITECTURES = ("aarch64", "x86_64")
 
 

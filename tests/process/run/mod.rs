@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use leasehold_testkit::World;
-use leasehold_testkit::child::{self, kill};
+use leasehold_testkit::child::{self, NODE, kill};
 use leasehold_testkit::wait::{until, within};
 use serde_json::Value;
 use tempfile::TempDir;
