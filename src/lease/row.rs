@@ -174,6 +174,8 @@ pub(crate) fn can_take(row: Option<&Row>, owner: &OwnerId, now: Timestamp) -> bo
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::lease::{Acquire, AtCheckpoint, Attempts, LeaseKey, LeaseStore, MemoryLeaseStore};
     use crate::time::TestClock;
@@ -250,9 +252,6 @@ mod tests {
         let Acquire::Held(Some(row)) = second else { panic!("{second:?}") };
         assert_eq!(row.failed_with(), Some(&failure));
         let seen = store.acquire(&key, &"second".into(), Some(&row), None).await.unwrap();
-        assert!(
-            matches!(seen, Acquire::Taken(_)),
-            "a run that saw the failure may retry: {seen:?}"
-        );
+        assert_matches!(seen, Acquire::Taken(_), "a run that saw the failure may retry: {seen:?}");
     }
 }

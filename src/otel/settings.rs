@@ -220,6 +220,8 @@ fn url(endpoint: &str, signal: Option<&str>) -> Option<Uri> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
@@ -334,7 +336,7 @@ mod tests {
             let error = read(&[variable, COLLECTOR, ("OTEL_TRACES_SAMPLER", "traceidratio")]);
             let error = error.unwrap_err();
             let problems: Vec<_> = error.problems().collect();
-            assert!(matches!(problems[..], [one] if one.starts_with(variable.0)), "{error}");
+            assert_matches!(problems[..], [one] if one.starts_with(variable.0), "{error}");
             assert!(!error.to_string().contains("secret"), "{error}");
         }
     }

@@ -1,5 +1,6 @@
 //! Tests of the fault proxy in front of the stand-ins.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ async fn leases() -> World {
 }
 
 /// Acquires the lease if it has no owner, without the SDK's retries.
+#[expect(clippy::result_large_err, reason = "callers get the SDK's own result")]
 async fn acquire(world: &World, owner: &str) -> Result<(), aws_sdk_dynamodb::Error> {
     let client = world.dynamo_client();
     let once = aws_sdk_dynamodb::config::retry::RetryConfig::disabled();
@@ -57,10 +59,7 @@ async fn write_applies_only_if_its_request_arrives() {
     assert_eq!(owner(&world).await.as_deref(), Some("b"));
 
     let refused = acquire(&world, "c").await.unwrap_err();
-    assert!(
-        matches!(refused, aws_sdk_dynamodb::Error::ConditionalCheckFailedException(_)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, aws_sdk_dynamodb::Error::ConditionalCheckFailedException(_));
     assert_eq!(world.dynamo_proxy.count("UpdateItem"), 3);
 }
 
@@ -84,10 +83,7 @@ async fn sdk_recognises_injected_errors() {
     let throttled =
         world.dynamo_proxy.rule(Rule::on("UpdateItem").answer(Error::throttled_dynamo()));
     let error = acquire(&world, "a").await.unwrap_err();
-    assert!(
-        matches!(error, aws_sdk_dynamodb::Error::ProvisionedThroughputExceededException(_)),
-        "{error:?}"
-    );
+    assert_matches!(error, aws_sdk_dynamodb::Error::ProvisionedThroughputExceededException(_));
     throttled.remove();
     let item = json!({ "lease_owner": { "S": "z" } });
     let rule = Rule::on("UpdateItem").once().answer(Error::condition_failed().with("Item", item));

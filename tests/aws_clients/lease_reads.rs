@@ -2,6 +2,7 @@
 //! unprocessed keys and timeouts.
 #![cfg(feature = "dynamodb-lease")]
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -156,7 +157,7 @@ async fn malformed_reply_does_not_make_rows_absent() {
         json!({ "Responses": { "leases": rows }, "UnprocessedKeys": {} })
     });
     let rows = store.read(&keys(2)).await.unwrap();
-    assert!(matches!(rows[..], [Ok(None), Ok(Some(_))]), "{rows:?}");
+    assert_matches!(rows[..], [Ok(None), Ok(Some(_))]);
 }
 
 /// The results of the read's other calls are still used.

@@ -2,6 +2,7 @@
 //! (§no-thread-holds-it). The handlers' threads are real. Claims about timing are made with the run
 //! on a paced clock, where a stalled machine cannot make it miss a deadline.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -212,7 +213,7 @@ async fn short_run_with_a_blocked_handler_meets_its_deadline() {
         threads.shutdown_background();
         called.unwrap();
         assert!(took < lasting, "{took:?} of {lasting:?}");
-        assert!(matches!(result, Err(Error::Failed { summary, .. }) if summary.stuck));
+        assert_matches!(result, Err(Error::Failed { summary, .. }) if summary.stuck);
     }
 }
 

@@ -1,5 +1,6 @@
 //! A run's failures give a program the stream, the shard and a typed cause.
 
+use std::assert_matches;
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +64,7 @@ async fn not_started_without_a_deadline_is_a_handler_failure() {
     let run = broker.run(Run::until_stopped().stop_when_caught_up(true));
     let result = tokio::time::timeout(Duration::from_secs(3_600), run).await.unwrap();
     let Err(Error::Failed { failures, .. }) = result else { panic!("{result:?}") };
-    assert!(matches!(failures[0].problem.cause(), Cause::Handler(_)), "{failures:?}");
+    assert_matches!(failures[0].problem.cause(), Cause::Handler(_), "{failures:?}");
 }
 
 #[seeded::test]

@@ -1,6 +1,7 @@
 //! Manual edits while runs are working: moved checkpoints, ended shards and pauses
 //! (§manual-edit-wins, `docs/internals/protocol.md`). Also rows that cannot be read.
 
+use std::assert_matches;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -44,8 +45,9 @@ async fn manually_moved_checkpoint_is_used_and_never_overwritten() {
             sleep(secs(4)).await;
             assert_eq!(scene.notes.take(), texts(5..=10), "within the time of a renewal");
             let writes = scene.table.writes(&shard);
-            assert!(
-                matches!(writes[before].owner, Edit::Set(_)),
+            assert_matches!(
+                writes[before].owner,
+                Edit::Set(_),
                 "the next write is an acquisition: {:?}",
                 writes[before]
             );

@@ -2,6 +2,7 @@
 //! fails its shard or stream, the leases are released, and no handler runs on a shard whose lease
 //! is not being renewed (§panic-is-contained).
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -263,7 +264,7 @@ async fn source_panic_fails_its_shard() {
         let (error, summary) = failed(broker.run(Run::lasting(secs(30))).await);
         assert!(error.contains(&format!("panicked: {what} is broken")), "{error}");
         let cause = summary.failed().find_map(|shard| Some(shard.error.as_ref()?.cause()));
-        assert!(matches!(cause, Some(Cause::Panic(_))), "{cause:?}");
+        assert_matches!(cause, Some(Cause::Panic(_)));
         let released = summary.shards.iter().filter(|shard| shard.outcome == Outcome::Released);
         assert_eq!((summary.failed().count(), released.count()), (1, 2));
         broken.assert_released_except(&[]).await;

@@ -1,5 +1,6 @@
 //! The basic rules of leases and sharing, with one test each.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ async fn duplicate_subscription_is_rejected_before_reading() {
     for second in [Subscription::new(name()), by_arn] {
         let broker = scene.noting(Position::Latest).subscribe(second, scene.notes.handler());
         let error = broker.run(scene.once()).await.unwrap_err();
-        assert!(matches!(error, Error::DuplicateSubscription(_)), "{error}");
+        assert_matches!(error, Error::DuplicateSubscription(_), "{error}");
         assert!(error.to_string().ends_with("its own table or namespace"), "{error}");
         assert!(error.to_string().contains(STREAM));
     }

@@ -4,7 +4,6 @@
 //! Settings, from the environment: `PEER_STREAM`, `PEER_TABLE`, `PEER_OUTPUT` (a file), and AWS's own
 //! (`AWS_ENDPOINT_URL_KINESIS`, …). It stops at SIGTERM.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -22,7 +21,7 @@ struct Data<'a>(&'a [u8]);
 
 impl Deserialized for Data<'_> {
     type Output<'a> = Data<'a>;
-    type Error = Infallible;
+    type Error = !;
 
     fn from_payload(payload: &[u8]) -> Result<Data<'_>, Self::Error> {
         Ok(Data(payload))

@@ -3,7 +3,6 @@
 //! hyper-util races only the two address families, and divides its timeout among the addresses of each. A call to the
 //! lease table would have ended before the second one is tried.
 
-use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::io;
 use std::iter::{Once, once};
@@ -64,10 +63,10 @@ impl Candidate {
 
 impl Service<Name> for Candidate {
     type Response = Once<SocketAddr>;
-    type Error = Infallible;
-    type Future = Ready<Result<Self::Response, Infallible>>;
+    type Error = !;
+    type Future = Ready<Result<Self::Response, !>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

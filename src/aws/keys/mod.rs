@@ -73,6 +73,7 @@ impl Keys {
     }
 
     /// Makes a call, and retries it for up to two seconds while its signature, credentials or time are rejected.
+    #[expect(clippy::result_large_err, reason = "callers get the SDK's own result")]
     pub(crate) async fn signed<T, E, F>(
         &self,
         call: impl FnMut() -> F,
@@ -85,6 +86,7 @@ impl Keys {
     }
 
     /// Like [`Keys::signed`], for a caller with a shorter timeout, which would otherwise never see the rejection.
+    #[expect(clippy::result_large_err, reason = "callers get the SDK's own result")]
     pub(crate) async fn signed_within<T, E, F>(
         &self,
         retry_time: Duration,

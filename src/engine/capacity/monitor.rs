@@ -1,6 +1,5 @@
 //! Warns, once per run for each, when CPU or memory is what limits it.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::mem::discriminant;
 use std::time::Duration;
@@ -21,7 +20,7 @@ enum Bottleneck {
 
 impl Capacity {
     /// Watches a run, and never returns. `shortfall` says by what factor the read-ahead budget is too small, if it is.
-    pub(crate) async fn monitor(&self, shortfall: impl Fn() -> Option<f64>) -> Infallible {
+    pub(crate) async fn monitor(&self, shortfall: impl Fn() -> Option<f64>) -> ! {
         if let Some(quota) = &self.0 {
             let first = quota.lasting_bottleneck(&shortfall, None).await;
             warn(quota.memory_mb, first);

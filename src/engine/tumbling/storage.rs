@@ -3,7 +3,6 @@
 //! A tumbling window's state belongs to one position, and is *void* at any other. A large state has rows of its own,
 //! which become *garbage* once the shard's row no longer names them.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use tokio::time::{sleep, timeout};
@@ -122,7 +121,7 @@ impl<'a> WindowStorage<'a> {
     }
 
     /// Saves and deletes states as the lease's writes require. Runs beside the shard's processor.
-    pub(in crate::engine) async fn maintain(self) -> Infallible {
+    pub(in crate::engine) async fn maintain(self) -> ! {
         loop {
             let is_save_due = self.keeper.wait_for_work().await;
             if is_save_due {

@@ -138,7 +138,6 @@ impl UnreadBody {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
     use std::pin::pin;
     use std::task::{Context, Poll};
     use std::time::Duration;
@@ -177,12 +176,12 @@ mod tests {
 
     impl Body for Chunks {
         type Data = Bytes;
-        type Error = Infallible;
+        type Error = !;
 
         fn poll_frame(
             mut self: Pin<&mut Self>,
             task: &mut Context<'_>,
-        ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
             self.0.poll_recv(task).map(|chunk| chunk.map(Frame::data).map(Ok))
         }
     }

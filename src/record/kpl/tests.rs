@@ -1,6 +1,8 @@
 //! Unpacking of valid and broken aggregates (§aggregates-opened), and of arbitrary bytes
 //! (§any-bytes).
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message;
@@ -132,10 +134,10 @@ fn non_utf8_or_overlong_key_breaks_the_aggregate() {
     let long = "𝄞".repeat(256);
     assert_eq!(users(&Aggregate::default().user(&long, "x").seal()).len(), 1);
     let longer = Aggregate::default().user(&format!("{long}!"), "x").seal();
-    assert!(matches!(
+    assert_matches!(
         open(&record(longer)),
         Unpacked::Broken(Malformed::TooLong { length: 1025, .. })
-    ));
+    );
 }
 
 #[test]

@@ -4,7 +4,6 @@
 //! connections outlive it. Here a service that returns an error closes its connection, and dropping
 //! the [`Server`] closes every connection, as a stopped host would.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -45,12 +44,7 @@ pub struct Server {
 impl Server {
     /// Serves an axum router.
     pub async fn router(port: Option<u16>, router: Router) -> Self {
-        let service = TowerToHyperService::new(router);
-        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let reply = service.call(request);
-            async move { Ok::<_, Infallible>(reply.await.unwrap_or_else(|never| match never {})) }
-        });
-        Self::start(port, service).await
+        Self::start(port, TowerToHyperService::new(router)).await
     }
 
     /// Serves any hyper service; one that returns an error closes the connection without a reply.

@@ -5,6 +5,7 @@
 mod manual_edits;
 mod omitted_rows;
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -400,14 +401,11 @@ async fn stolen_released_or_deleted_row_loses_the_lease() {
 async fn rejected_acquisition_is_retried_only_if_the_row_is_free() {
     let scene = following(&[Fault::Refused(Some(theirs()))]);
     let acquired = scene.store.acquire(&key(), &me(), None, None).await.unwrap();
-    assert!(
-        matches!(&acquired, Acquire::Held(Some(row)) if row.counter == Some(9)),
-        "{acquired:?}"
-    );
+    assert_matches!(&acquired, Acquire::Held(Some(row)) if row.counter == Some(9));
 
     let scene = following(&[Fault::Refused(Some(unowned())), Fault::None]);
     let acquired = scene.store.acquire(&key(), &me(), None, None).await.unwrap();
-    assert!(matches!(acquired, Acquire::Taken(_)), "{acquired:?}");
+    assert_matches!(acquired, Acquire::Taken(_));
     assert_eq!(scene.required(), [None, some("9")]);
 }
 

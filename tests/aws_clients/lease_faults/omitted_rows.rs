@@ -1,5 +1,7 @@
 //! Replies that omit the row.
 
+use std::assert_matches;
+
 use super::*;
 
 #[seeded::test]
@@ -8,14 +10,14 @@ async fn rejection_without_the_row_is_resolved_by_a_read() {
         let (scene, mut lease) = holding(&[Fault::ReplyLost, Fault::Terse]).await;
         write.on(&scene.store, &mut lease).await.unwrap_err();
         let hold = write.on(&scene.store, &mut lease).await.unwrap();
-        assert!(matches!(hold, Hold::Kept(_)), "{write:?}: {hold:?}");
+        assert_matches!(hold, Hold::Kept(_), "{write:?}: {hold:?}");
         assert_eq!(scene.table.lock().unwrap().reads, 1, "{write:?}");
         scene.assert_over();
     }
     let scene = following(&[Fault::ReplyLost, Fault::Terse]);
     scene.store.acquire(&key(), &me(), None, None).await.unwrap_err();
     let acquired = scene.store.acquire(&key(), &me(), None, None).await.unwrap();
-    assert!(matches!(acquired, Acquire::Taken(_)), "{acquired:?}");
+    assert_matches!(acquired, Acquire::Taken(_));
 }
 
 /// If that read fails too, the outcome is unknown and the lease is not lost.
@@ -28,7 +30,7 @@ async fn failed_read_after_a_rejection_is_a_transient_error() {
         let error = write.on(&scene.store, &mut lease).await.unwrap_err();
         assert!(error.is_transient(), "{write:?}: {error}");
         let hold = write.on(&scene.store, &mut lease).await.unwrap();
-        assert!(matches!(hold, Hold::Kept(_)), "{write:?}: {hold:?}");
+        assert_matches!(hold, Hold::Kept(_), "{write:?}: {hold:?}");
     }
 }
 

@@ -4,6 +4,7 @@
 mod any_order;
 mod whole;
 
+use std::assert_matches;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -83,7 +84,7 @@ async fn shard_resumes_in_the_middle_of_an_aggregate() {
     scene.stream.put(&shard, "a", aggregate(100).seal()).unwrap();
     let broker = noting(&scene, &seen, subscription().batch_size(7), "40");
     let error = broker.run(Run::lasting(Duration::from_secs(20))).await.unwrap_err();
-    assert!(matches!(error, Error::Failed { .. }));
+    assert_matches!(error, Error::Failed { .. });
     let row = scene.table.row(&shard).await;
     assert_eq!(row.checkpoint.as_ref().map(|at| at.as_str()), Some("1"), "before the aggregate");
     let partial = row.progress().partial.unwrap();

@@ -1,5 +1,6 @@
 //! How batches fill, although a table's pages end at 1 MB and report no lag.
 
+use std::assert_matches;
 use std::num::NonZeroUsize;
 
 use leasehold::Filter;
@@ -77,7 +78,7 @@ async fn empty_pages_do_not_end_a_backlogs_batch() {
     }
     sleep(secs(600)).await;
     let calls = scene.calls(orders().batching_window(WINDOW), false).await;
-    assert!(matches!(calls[..], [(3, _)]), "{calls:?}");
+    assert_matches!(calls[..], [(3, _)]);
 }
 
 #[seeded::test]

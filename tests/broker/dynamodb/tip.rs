@@ -1,5 +1,7 @@
 //! The tip and the lag of a stream that reports neither.
 
+use std::assert_matches;
+
 use leasehold::Reason;
 
 use super::*;
@@ -30,7 +32,7 @@ async fn a_record_behind_60_empty_pages_arrives_with_later_runs() {
         scene.put("b");
         for _ in 0..11 {
             let summary = scene.run(orders(), run()).await.unwrap();
-            assert!(matches!(summary.reason, Reason::CaughtUp | Reason::Idle), "{summary:?}");
+            assert_matches!(summary.reason, Reason::CaughtUp | Reason::Idle, "{summary:?}");
             let resume = scene.row(&scene.shard()).await.progress().resume.unwrap();
             let last_record = Timestamp::from_secs(EPOCH_SECONDS as i64);
             assert!(

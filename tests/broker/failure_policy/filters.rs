@@ -1,5 +1,7 @@
 //! Filters that cannot match a stream (§filter-can-match), or cannot read a payload (§undecided-fails).
 
+use std::assert_matches;
+
 use leasehold::{Cause, Filter};
 
 use super::*;
@@ -42,7 +44,7 @@ async fn refused_stream_loses_no_record_even_from_latest() {
             let error = run(&scene, filtering(r#"{"eventName":["PutObject"]}"#)).await.unwrap_err();
             assert!(error.to_string().contains(r#"write {"data": {"eventName""#), "{error}");
             let Error::Failed { failures, .. } = error else { panic!("{error}") };
-            assert!(matches!(failures[0].problem.cause(), Cause::Filter));
+            assert_matches!(failures[0].problem.cause(), Cause::Filter);
             sleep(secs(1)).await;
             scene.put(&scene.shard(0), [put, r#"{"eventName":"GetObject"}"#]);
             sleep(secs(600)).await;

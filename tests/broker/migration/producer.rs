@@ -113,7 +113,7 @@ impl Stream {
     /// Puts an order each second, for ever, and adds it to `written`.
     pub async fn produce(self, plan: Plan, clock: Arc<TestClock>, written: Arc<Mutex<Vec<Order>>>) {
         let start = clock.wall();
-        for number in 0.. {
+        for number in 0..u32::MAX {
             let now = start + Duration::from_secs(number.into());
             sleep(now.since(clock.wall())).await;
             if plan.splits_at.contains(&now) {

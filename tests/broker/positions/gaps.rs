@@ -342,7 +342,7 @@ async fn at_the_edge(each: u64, on_gap: OnGap) -> (Vec<u64>, Result<Summary, Err
         sleep(ten).await;
     }
     let later = async {
-        for n in 360.. {
+        for n in 360..u64::MAX {
             put(n);
             sleep(ten).await;
         }

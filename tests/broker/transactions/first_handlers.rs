@@ -1,5 +1,6 @@
 //! The transactional handlers that people write first, with the default settings.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use leasehold::destination::GivenUp;
@@ -100,7 +101,7 @@ async fn a_missing_or_throttled_table_is_blamed_and_not_the_handler() {
         let error =
             stage.writing(subscription(), increments).run(Run::lasting(MINUTE)).await.unwrap_err();
         let Error::Failed { failures, .. } = &error else { panic!("{error}") };
-        assert!(matches!(failures[0].problem.cause(), Cause::Store(_)), "{error:?}");
+        assert_matches!(failures[0].problem.cause(), Cause::Store(_), "{error:?}");
         assert!(
             error.to_string().contains("nothing is committed")
                 && error.to_string().contains("counts"),

@@ -1,5 +1,6 @@
 //! The cause of a failure is the same in `status`, `inspect`, the saved documents and a dry `redrive`.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold_testkit::function::Builder;
@@ -92,7 +93,7 @@ async fn each_document_has_the_error_and_a_redrive_lists_it_once() {
     let tool = settings.into_iter().fold(Tool::of(&world), |tool, (name, it)| tool.with(name, it));
     let plan = tool.ok("redrive").await;
     let errors = Vec::from_iter(plan.lines().filter(|line| line.starts_with("Error of ")));
-    assert!(matches!(errors[..], [one] if one.starts_with("Error of 30 batches")), "{plan}");
+    assert_matches!(errors[..], [one] if one.starts_with("Error of 30 batches"), "{plan}");
 }
 
 /// §parked-keys

@@ -1,6 +1,8 @@
 //! Transactions, and the invariant `applied-once` (§exactly-once). A record is done only when its write is committed, so
 //! `nothing-skipped` and `nothing-lost` show that none is missing.
 
+use std::assert_matches;
+
 use aws_sdk_dynamodb::types::{AttributeValue, Delete, Put, TransactWriteItem};
 use leasehold::Writes;
 use leasehold::lease::{CancelReason, Cancellation, Condition, Transacted, Transaction, Update};
@@ -121,7 +123,7 @@ impl World {
             }
             self.take_effect(id, self.shards[shard].lease);
         }
-        assert!(matches!(self.update(run, key, &condition, change, &[]), Update::Applied(_)));
+        assert_matches!(self.update(run, key, &condition, change, &[]), Update::Applied(_));
         Transacted::Committed
     }
 }

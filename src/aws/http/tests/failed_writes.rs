@@ -2,6 +2,7 @@
 //!
 //! A socket cannot ensure that order, so the transport is scripted. `resending` shows what the pool does with each result.
 
+use std::assert_matches;
 use std::io::{self, ErrorKind};
 use std::task::{Context, Poll};
 
@@ -97,7 +98,7 @@ async fn a_failed_write_does_not_hide_a_refusal() {
     for write_error in CLOSED {
         for size in [SMALL, LARGE] {
             let error = failure(size, write_error, go_away_frame(0)).await;
-            assert!(matches!(error, SendError::Refused(_)), "{write_error}, {size}: {error:?}");
+            assert_matches!(error, SendError::Refused(_), "{write_error}, {size}: {error:?}");
         }
     }
 }
@@ -117,5 +118,5 @@ async fn without_a_refusal_the_request_may_have_run() {
 #[seeded::test]
 async fn another_write_error_interrupts_the_request_at_once() {
     let error = failure(LARGE, ErrorKind::TimedOut, go_away_frame(0)).await;
-    assert!(matches!(error, SendError::Interrupted(_)), "{error:?}");
+    assert_matches!(error, SendError::Interrupted(_));
 }

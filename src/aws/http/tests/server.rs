@@ -166,7 +166,7 @@ async fn until_set(flag: &watch::Sender<bool>) {
 
 impl Shared {
     async fn listen(self: Arc<Self>, listener: TcpListener, tls: TlsAcceptor, protocol: Protocol) {
-        for number in 0.. {
+        for number in 0..usize::MAX {
             let (socket, _) = listener.accept().await.unwrap();
             socket.set_nodelay(true).unwrap();
             self.seen.send_modify(|seen| seen.connections += 1);

@@ -1,5 +1,7 @@
 //! The operator's commands after a lease that may have left a call running (§calls-never-overlap).
 
+use std::assert_matches;
+
 use tokio::time::Instant;
 
 use super::*;
@@ -204,7 +206,7 @@ async fn status_shows_no_fault_before_or_during_the_wait() {
         assert_eq!((shard.state, shard.attempts), (state, 0));
         assert_eq!(shard.expires_in_ms.is_some(), state == LeaseState::Held);
         let faults = (shard.failure(), &shard.pending, &shard.error);
-        assert!(matches!(faults, (None, None, None)), "{shard:?}");
+        assert_matches!(faults, (None, None, None), "{shard:?}");
     };
     assert_state(LeaseState::Free).await;
 

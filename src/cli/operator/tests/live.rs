@@ -1,5 +1,7 @@
 //! Resets beside a producer that keeps writing, on both kinds of stream.
 
+use std::assert_matches;
+
 use tokio::time::Instant;
 
 use super::effects::at;
@@ -43,7 +45,7 @@ async fn plan_of_a_recent_time_does_not_follow_the_producer() {
         sleep(secs(10)).await;
         for to in [at(site.clock.wall() - secs(6)), LATEST] {
             let (effects, took) = site.while_producing(site.effects(&[], to)).await;
-            assert!(matches!(effects[..], [MoveEffect::Skips { records: 2.., is_exact: true }]));
+            assert_matches!(effects[..], [MoveEffect::Skips { records: 2.., is_exact: true }]);
             assert!(took <= secs(3), "{stream}: {took:?}");
         }
     }

@@ -1,5 +1,6 @@
 //! Rewinds while given-up batches are stored (§redrive-once, §owed-is-shown). Every count must end as 1.
 
+use std::assert_matches;
 use std::ops::Range;
 
 use super::bank::{Bank, COUNTS};
@@ -159,7 +160,7 @@ async fn unconfirmed_applies_once_the_shard_has_lost_the_records() {
         }
         sleep(30 * HOUR).await;
         let doubts = payments.doubts().await;
-        assert!(matches!(doubts[..], [KeptBecause::Unconfirmed(Uncertainty::Rewound(_))]));
+        assert_matches!(doubts[..], [KeptBecause::Unconfirmed(Uncertainty::Rewound(_))]);
         assert_eq!(payments.redrive(Unconfirmed::Apply).await, [10, 0, 0]);
         payments.run(fixed()).await;
         payments.assert_exact(10).await;

@@ -1,5 +1,7 @@
 //! The reads behind `inspect`, `skip`, `reset` and `redrive`.
 
+use std::assert_matches;
+
 use super::*;
 use crate::cli::operator::backlog::visit_backlog;
 use crate::cli::operator::effect::MoveEffect;
@@ -58,7 +60,7 @@ async fn empty_pages_hide_no_record_from_any_command() {
 
         let moves = reset::plan(&context, &survey, &[id(0)], &LATEST).await.unwrap().moves;
         let effect = effect::assess(&context, &survey, moves).await.remove(0).1;
-        assert!(matches!(effect, MoveEffect::Skips { records: 3, .. }), "{effect:?}");
+        assert_matches!(effect, MoveEffect::Skips { records: 3, .. });
         let before = seek::move_into(&context, &survey, &shard, &backlog[2], 0).await.unwrap();
         assert_eq!(before.to, edits::Place::After(2.into(), backlog[1].arrived_at));
 

@@ -1,6 +1,5 @@
 //! An HTTP server on loopback that counts its connections and calls.
 
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -35,12 +34,12 @@ pub struct Streamed(pub mpsc::Receiver<Bytes>);
 
 impl Body for Streamed {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         self.0.poll_recv(context).map(|chunk| chunk.map(Frame::data).map(Ok))
     }
 }

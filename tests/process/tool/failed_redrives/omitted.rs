@@ -1,5 +1,7 @@
 //! A message without a payload, whose large record is only in the stream.
 
+use std::assert_matches;
+
 use super::*;
 
 #[tokio::test]
@@ -17,10 +19,7 @@ async fn expiring_message_is_stored_again_and_then_delivered() {
     incident.handler.lock().unwrap().is_broken = true;
     incident.run(&line, 1).await;
     let stored = Vec::from_iter(incident.storage().documents.values().cloned());
-    assert!(
-        matches!(&stored[..], [new] if *new != message && new.contains("payloadOmitted")),
-        "{stored:?}"
-    );
+    assert_matches!(&stored[..], [new] if *new != message && new.contains("payloadOmitted"));
 
     incident.end_faults();
     incident.run(&line, 0).await;

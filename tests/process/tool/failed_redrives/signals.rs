@@ -1,5 +1,6 @@
 //! A signal that arrives twice, as under `npm run` or make, and further signals (§calls-never-overlap).
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use super::*;
@@ -66,7 +67,7 @@ async fn later_or_different_signal_kills_a_transactional_redrive() {
     assert_eq!(signal_twice("INT", REPEAT_WINDOW * 10, "INT").await.0, Some(130));
     // If both are waiting, either may be noticed first.
     let (code, _) = signal_twice("INT", Duration::ZERO, "TERM").await;
-    assert!(matches!(code, Some(130 | 143)), "{code:?}");
+    assert_matches!(code, Some(130 | 143));
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! The release of a parked key keeps the lanes' positions, and revives none (§lane-positions, §parked-keys).
 
+use std::assert_matches;
+
 use super::model::SetAside;
 use super::*;
 use crate::cli::operator::{leases, pause};
@@ -65,7 +67,7 @@ async fn release_leaves_the_blockage_and_the_size_of_its_batch() {
         (survey.blocked(&id(0)), lanes.row().await.attempts, survey.lane_batch(&id(0)))
     };
     let before = stored().await;
-    assert!(matches!(before, (Some(_), Some(_), Some(_))), "{before:?}");
+    assert_matches!(before, (Some(_), Some(_), Some(_)));
     for key in ["tea", "milk"] {
         assert!(!lanes.release(&lanes.site.survey().await, key).await);
         assert_eq!(stored().await, before);
