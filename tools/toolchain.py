@@ -13,7 +13,7 @@ PINNED_RUST = (Path(__file__).resolve().parent.parent / ".ci/rust-version").read
 CORE_PROGRAMS = ("cargo", "rustc", "cc")
 UTILITIES = ("awk", "cmp", "diff", "find", "grep", "gzip", "sed", "tar", "xargs")
 PLATFORM_UTILITY = "script" if sys.platform == "linux" else "ps"
-ALL_PROGRAMS = (*CORE_PROGRAMS, "rustdoc", "git", "curl", *UTILITIES, PLATFORM_UTILITY)
+ALL_PROGRAMS = (*CORE_PROGRAMS, "rustdoc", "git", "curl", "node", "npm", *UTILITIES, PLATFORM_UTILITY)
 
 
 def missing_programs(names: tuple[str, ...]) -> list[str]:

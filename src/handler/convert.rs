@@ -431,7 +431,7 @@ mod tests {
             (HandlerError::new("secret"), "the handler failed"),
             (HandlerError::throttled("secret"), "throttled or unavailable"),
             (HandlerError::too_large("secret"), "can never be handled"),
-            (failed(std::io::Error::other("secret")), "std::io::error::Error"),
+            (failed(std::io::Error::other("secret")), type_name::<std::io::Error>()),
             (failed(Wrapped(HandlerError::throttled("secret").into())), "Wrapped"),
         ] {
             let redacted = error.clone().type_only();

@@ -252,6 +252,6 @@ mod tests {
         let Acquire::Held(Some(row)) = second else { panic!("{second:?}") };
         assert_eq!(row.failed_with(), Some(&failure));
         let seen = store.acquire(&key, &"second".into(), Some(&row), None).await.unwrap();
-        assert_matches!(seen, Acquire::Taken(_), "a run that saw the failure may retry: {seen:?}");
+        assert_matches!(seen, Acquire::Taken(_), "a run that saw the failure may retry");
     }
 }

@@ -13,7 +13,7 @@ from stack import ROOT
 LIBRARY = ROOT / "deploy/cdk"
 PACKAGE = json.loads((LIBRARY / "package.json").read_bytes())
 OLDEST = PACKAGE["peerDependencies"]["aws-cdk-lib"].removeprefix("^")
-NEWEST = "2.280.0"
+NEWEST = PACKAGE["devDependencies"]["aws-cdk-lib"]
 
 WITHOUT_ACKNOWLEDGEMENTS = "aws_cdk_lib_1.Validations.prototype.acknowledge = () => {};"
 BAD_ARN_IN_THE_PARENT = 'handler.role.addManagedPolicy({ managedPolicyArn: "bad" });'

@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import unittest
 from pathlib import Path
 
@@ -56,7 +55,6 @@ class FunctionErrors(unittest.TestCase):
         self.assertEqual(self.error("python", "{}['id']"), ("KeyError", "'id'"))
         self.assertEqual(self.error("python", "fail(LeaseholdUnavailable('a: b'))"), ("LeaseholdUnavailable", "a: b"))
 
-    @unittest.skipUnless(shutil.which("node", path=os.defpath), "the emulator's functions have no Node")
     def test_a_node_error_has_its_name(self):
         role = self.functions.get_function_configuration(FunctionName="python")["Role"]
         code = {"ZipFile": zip_archive({"index.js": NODE.encode()})}

@@ -117,7 +117,8 @@ class Emulator:
         home = self.folder / ".server"
         home.mkdir()
         environment = confined | {
-            "PATH": os.defpath,
+            # Functions get the Node that `make node` has linked there, or else the system's.
+            "PATH": f"{ROOT / '.venv'}:{os.defpath}",
             "HOME": str(home),
             "TMPDIR": str(home),
             "TZ": "UTC",

@@ -33,7 +33,7 @@ async fn manual_edit_after_a_lost_reply_is_detected() {
             let (scene, mut lease) = holding(&script).await;
             scene.store.renew(&mut lease, &owner_progress()).await.unwrap_err();
             let hold = write.on(&scene.store, &mut lease).await.unwrap();
-            assert_matches!(hold, Hold::Lost(Some(_)), "{write:?} {checkpoint}: {hold:?}");
+            assert_matches!(hold, Hold::Lost(Some(_)), "{write:?} {checkpoint}");
             scene.assert_over();
         }
     }

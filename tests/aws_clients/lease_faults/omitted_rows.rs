@@ -10,7 +10,7 @@ async fn rejection_without_the_row_is_resolved_by_a_read() {
         let (scene, mut lease) = holding(&[Fault::ReplyLost, Fault::Terse]).await;
         write.on(&scene.store, &mut lease).await.unwrap_err();
         let hold = write.on(&scene.store, &mut lease).await.unwrap();
-        assert_matches!(hold, Hold::Kept(_), "{write:?}: {hold:?}");
+        assert_matches!(hold, Hold::Kept(_), "{write:?}");
         assert_eq!(scene.table.lock().unwrap().reads, 1, "{write:?}");
         scene.assert_over();
     }
@@ -30,7 +30,7 @@ async fn failed_read_after_a_rejection_is_a_transient_error() {
         let error = write.on(&scene.store, &mut lease).await.unwrap_err();
         assert!(error.is_transient(), "{write:?}: {error}");
         let hold = write.on(&scene.store, &mut lease).await.unwrap();
-        assert_matches!(hold, Hold::Kept(_), "{write:?}: {hold:?}");
+        assert_matches!(hold, Hold::Kept(_), "{write:?}");
     }
 }
 

@@ -36,7 +36,7 @@ impl Laptop {
 }
 
 #[tokio::test]
-#[ignore = "needs Python and Node: make test-all"]
+#[ignore = "needs Node: make test-all"]
 async fn a_node_handler_without_a_promise_is_done_when_its_timers_are() {
     for (handler, stored) in [
         ("(event) => { setTimeout(() => store('a'), 1500) }", "a"),
@@ -83,7 +83,7 @@ async fn a_handler_that_never_finishes_its_work_fails() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python and Node: make test-all"]
+#[ignore = "needs Node: make test-all"]
 async fn a_plain_node_handlers_reply_waits_for_its_saves() {
     let (mut laptop, _) = Laptop::with_records(&["a"; 10]).await;
     laptop.set([("LEASEHOLD_BATCH_SIZE", "5")]);
@@ -107,7 +107,7 @@ async fn a_plain_node_handlers_reply_waits_for_its_saves() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python and Node: make test-all"]
+#[ignore = "needs Node: make test-all"]
 async fn a_node_handlers_reply_does_not_wait_beyond_its_timeout() {
     let (laptop, _) = Laptop::with_records(&["a"]).await;
     // A real timeout this short could also expire on a busy machine. Timers fire in order however late they are.
@@ -121,7 +121,7 @@ async fn a_node_handlers_reply_does_not_wait_beyond_its_timeout() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python and Node: make test-all"]
+#[ignore = "needs Node: make test-all"]
 async fn a_node_handlers_reply_counts_beside_an_interval() {
     let (mut laptop, all) = Laptop::with_records(&["a", "b"]).await;
     laptop.set([("LEASEHOLD_REPORT_BATCH_ITEM_FAILURES", "true")]);

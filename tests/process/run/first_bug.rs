@@ -178,7 +178,7 @@ async fn only_an_exit_from_pdb_is_told_how_to_debug() {
 }
 
 #[tokio::test]
-#[ignore = "needs Python and Node: make test-all"]
+#[ignore = "needs Node: make test-all"]
 async fn a_node_handler_may_report_through_its_callback() {
     let laptop = without_table().await;
     let bootstrap = format!("{ROOT}/examples/bootstrap/bootstrap.mjs");

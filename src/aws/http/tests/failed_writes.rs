@@ -98,7 +98,7 @@ async fn a_failed_write_does_not_hide_a_refusal() {
     for write_error in CLOSED {
         for size in [SMALL, LARGE] {
             let error = failure(size, write_error, go_away_frame(0)).await;
-            assert_matches!(error, SendError::Refused(_), "{write_error}, {size}: {error:?}");
+            assert_matches!(error, SendError::Refused(_), "{write_error}, {size}");
         }
     }
 }
