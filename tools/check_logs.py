@@ -40,7 +40,7 @@ BACKTRACE = re.compile(
 @dataclass(frozen=True)
 class RustTest:
     name: str
-    # cargo's line above the suite's results, such as "Running tests/a.rs (target/debug/deps/a-0f)" or "Doc-tests a".
+    # cargo's line above the suite's results, such as "Running tests/a.rs (target/…/out/a-0f)" or "Doc-tests a".
     heading: str
 
 

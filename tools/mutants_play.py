@@ -52,11 +52,9 @@ def copy(checkout: Path, instead: dict[str, str]) -> Path:
 
 def borrow_dependencies(built: Path, goal: Path) -> None:
     """Hard links to what is built already, but for the packages of this repository."""
-    for folder, names in (("deps", "lib*"), ("build", "*"), (".fingerprint", "*")):
-        (goal / folder).mkdir(parents=True)
-        paths = [path for path in (built / folder).glob(names) if "leasehold" not in path.name]
-        if paths:
-            subprocess.run(["cp", "--archive", "--link", *paths, goal / folder], check=True)
+    (goal / "build").mkdir(parents=True)
+    if paths := [path for path in built.glob("build/*") if "leasehold" not in path.name]:
+        subprocess.run(["cp", "--archive", "--link", *paths, goal / "build"], check=True)
 
 
 @dataclass
