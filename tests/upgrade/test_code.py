@@ -18,6 +18,8 @@ import release
 ABSENT_CRATES = {"deadpool_postgres", "postgres_orders", "reqwest", "tokio_postgres", "tokio_postgres_rustls"}
 # An unknown trait after `dyn` would end rustc before it checks any function.
 ABSENT_TRAIT = "ToSql + "
+# Where a value of an absent crate is used, rustc may infer the never type for it, and report that.
+NEVER_TYPE = "`!`"
 # Each program gets this error at its end, to show that rustc has got that far.
 CANARY = "\nfn last() { ().canary(); }\n"
 FENCED = re.compile(r"^ *```(\S*)\n(.*?)^ *```", re.M | re.S)
@@ -83,6 +85,9 @@ class Code(unittest.TestCase):
         done = subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
         # The others only count the errors, or say that rustc has failed without reading the code.
         errors = [it for it in map(json.loads, done.stderr.splitlines()) if it["level"] == "error" and it["spans"]]
+
+        if any(ABSENT_CRATES.intersection(named_items(error["message"])) for error in errors):
+            errors = [error for error in errors if NEVER_TYPE not in error["rendered"]]
 
         with self.subTest(origin):
             reported = set()
