@@ -4,10 +4,8 @@ The records a and b were handled, and the reader was killed during the call of c
 """
 
 import json
-import tempfile
 import time
 import unittest
-from pathlib import Path
 
 from account import HERE, json_lines
 from stored_account import SHARD_ROW, StoredAccount, with_one_key
@@ -23,16 +21,14 @@ def run(account):
     return account.run_function(HANDLER="lambda:handle", TARGET_TIMEOUT_MS="5000")
 
 
-def recent_positions(test):
+def recent_positions(account):
     """A copy of the file as if it were saved a minute ago. A restore asks once a checkpoint has left the retention."""
     positions = json.loads(POSITIONS.read_text())
     [shard] = positions["shards"].values()
     shift = int(time.time() - 60) * 1000 - positions["saved_at"]
     positions["saved_at"] += shift
     shard["checkpoint_at"] += shift
-    folder = tempfile.TemporaryDirectory()
-    test.addCleanup(folder.cleanup)
-    copy = Path(folder.name, POSITIONS.name)
+    copy = account.folder / POSITIONS.name
     copy.write_text(json.dumps(positions))
     return copy
 
@@ -86,7 +82,7 @@ class Positions(unittest.TestCase):
         saved = json.loads(account.run_tool("positions").stdout)
         self.assertEqual(saved["counters"], json.loads(POSITIONS.read_text())["counters"])
         rewind = ["reset", "--to=trim_horizon", "--apply"]
-        for command in ["pause"], rewind, ["reset", f"--restore={recent_positions(self)}", "--apply"]:
+        for command in ["pause"], rewind, ["reset", f"--restore={recent_positions(account)}", "--apply"]:
             result = account.run_tool(*command)
             self.assertEqual(result.returncode, 0, result.stderr)
         self.assertIn("CANCELS the replay", result.stdout)
