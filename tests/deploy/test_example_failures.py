@@ -69,11 +69,20 @@ class Recipes(ExampleTest):
         with self.assertRaisesRegex(Failed, "TypeError"):
             self.node_handler("recipes/outbox.mjs")({"Records": records([order]), "transactional": True})
 
-    def test_the_fan_out_copies_only_utf_8(self):
+    def fan_out_with_a_follower(self):
         self.create_table("followers", "author", "follower")
         self.create_table("timelines", "follower", "post")
         self.resource.Table("followers").put_item(Item={"author": "ann", "follower": "bob"})
-        handler = self.node_handler("recipes/fan-out.mjs")
+        return self.node_handler("recipes/fan-out.mjs")
+
+    def test_the_fan_out_fails_on_a_mappings_event_before_it_writes(self):
+        handler = self.fan_out_with_a_follower()
+        with self.assertRaisesRegex(Failed, "^Error$"):
+            handler({"Records": records([b'{"id": "p-1", "author": "ann", "text": "hello"}'])})
+        self.assertEqual(self.items("timelines"), [])
+
+    def test_the_fan_out_copies_only_utf_8(self):
+        handler = self.fan_out_with_a_follower()
         post = '{"id": "p-1", "author": "ann", "text": "Müller"}'
 
         handler({"Records": records([post.encode()]), "transactional": True})

@@ -191,6 +191,8 @@ class Totals(ExampleTest):
                     self.assert_exact(example, stored, list(counted(example, row)))
 
     def test_a_mappings_event_fails_because_its_writes_would_be_dropped(self):
-        for example in COUNTS, BALANCES:
+        for example in COUNTS, BALANCES, GAME, "order-totals/app.py":
             with self.subTest(example), self.assertRaisesRegex(Failed, "RuntimeError"):
                 self.python_handler(example)({"Records": []})
+        with self.assertRaisesRegex(Failed, "^Error$"):
+            self.node_handler(OUTBOX)({"Records": []})
