@@ -5,6 +5,7 @@ which they are written. test_function.py feeds the same model with lines of the 
 """
 
 import random
+import re
 import unittest
 
 from cloudwatch import CloudWatch, identity, is_alarm
@@ -208,8 +209,24 @@ class Alarms(unittest.TestCase):
         for filtered, matched, alarms in (9, 0, {"EverythingFilteredAlarm"}), (0, 0, set()), (9, 1, set()):
             stack, account = Stack(Filter=ALL_CHANGED["Filter"]), self.account()
             for at in range(0, DAY, 10 * MINUTE):
-                account.run(stack, at, 1, Records=matched * (at == 12 * HOUR), FilteredRecords=filtered)
-            self.assert_rings(account, stack, alarms, 17 * HOUR, 10 * MINUTE)
+                is_match = at == 0 or (matched and at == 12 * HOUR)
+                account.run(stack, at, 1, Records=int(is_match), FilteredRecords=filtered)
+            self.assert_rings(account, stack, alarms, 18 * HOUR, 10 * MINUTE)
+
+    def test_a_wrong_filter_is_seen_on_a_stream_that_is_quiet_at_night(self):
+        """The filter breaks at nine on the second day, and its first dropped record expires a day later."""
+        stack, account = Stack(Filter=ALL_CHANGED["Filter"]), self.account()
+        for at in range(0, 3 * DAY, 10 * MINUTE):
+            is_open = 9 * HOUR <= at % DAY < 17 * HOUR
+            account.run(stack, at, 1, Records=int(is_open and at < DAY), FilteredRecords=9 * is_open)
+        self.assert_rings(account, stack, {"EverythingFilteredAlarm"}, DAY + 18 * HOUR, 10 * MINUTE)
+
+    def test_a_new_stacks_filter_has_nine_hours_to_match(self):
+        stack, account = Stack(Filter=ALL_CHANGED["Filter"]), self.account()
+        for at in range(0, DAY, 10 * MINUTE):
+            account.run(stack, at, 1, Records=0, FilteredRecords=9)
+        self.assertEqual(account.ringing(stack, HOUR, 9 * HOUR), set())
+        self.assert_rings(account, stack, {"EverythingFilteredAlarm"}, 9 * HOUR + MINUTE, 10 * MINUTE)
 
     def test_a_filter_that_matches_only_in_office_hours_is_quiet_at_night(self):
         stack, account = Stack(Filter=ALL_CHANGED["Filter"]), self.account()
@@ -233,9 +250,21 @@ class Notifications(unittest.TestCase):
             self.assertNotIn(".md", alarm["AlarmDescription"], "whoever gets the notice has no checkout")
             self.assertTrue(f"\n## {name}\n" in page, name)
 
+    def test_each_description_names_the_section_with_its_steps(self):
+        runbook = (ROOT / "docs/operations.md").read_text("utf-8")
+        manual = "\n".join(page.read_text("utf-8") for page in ROOT.glob("docs/*.md"))
+        pages = {"runbook": runbook, "manual": manual}
+        for source in {}, {"StreamName": "", "SourceTable": "orders"}:
+            stack = Stack(Filter=ALL_CHANGED["Filter"], **source)
+            for name, alarm in stack.of_type("AWS::CloudWatch::Alarm").items():
+                cited = re.findall(r'"([^"]+)" in leasehold.s (runbook|manual)', alarm["AlarmDescription"])
+                self.assertTrue(cited, name)
+                self.assertEqual([title for title, page in cited if f"# {title}\n" not in pages[page]], [], name)
+                self.assertNotIn(("Alarms", "manual"), cited, name)
+
     def test_a_wrong_filter_is_corrected_in_a_pause(self):
         description = Stack(Filter=ALL_CHANGED["Filter"]).resources["EverythingFilteredAlarm"]["AlarmDescription"]
-        self.assertRegex(description, 'pause --wait` before you deploy.*"Alarms"')
+        self.assertRegex(description, 'pause --wait` before you deploy.*"EverythingFilteredAlarm"')
 
     def test_without_recovery_notices_only_a_raised_alarm_notifies(self):
         stack = Stack(AlarmTopicArn=arn("sns", "alarms"), Filter=ALL_CHANGED["Filter"], NotifyOnRecovery="false")
