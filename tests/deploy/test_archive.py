@@ -92,8 +92,9 @@ class NewProject(unittest.TestCase):
 class Deletion(unittest.TestCase):
     def test_the_script_names_the_steps_that_turn_versioning_on(self):
         script = (ROOT / "examples/archive/delete_from.py").read_text("utf-8")
-        [title] = re.findall(r'"(.+)" in leasehold\S+ CHANGELOG.md', script)
-        section = (ROOT / "CHANGELOG.md").read_text("utf-8").partition(f"# {title}\n")[2].partition("\n#")[0]
+        [title] = re.findall(r'"(.+)" in leasehold\S+ docs/earlier-releases.md', script)
+        page = (ROOT / "docs/earlier-releases.md").read_text("utf-8")
+        section = page.partition(f"# {title}\n")[2].partition("\n#")[0]
         self.assertIn("turns on versioning", section)
 
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 STEPS_HEADING = "### What breaks"
-# Pages for maintainers promise nothing, and the changelog also names what is gone.
+# Pages for maintainers promise nothing, and the upgrade steps also name what is gone.
 USER_DOCS = (
     *("README.md", "docs/*.md", "deploy/*.md", "examples/*.md"),
-    *(":!docs/internals", ":!docs/upgrading.md"),
+    *(":!docs/internals", ":!docs/upgrading.md", ":!docs/earlier-releases.md"),
 )
 
 

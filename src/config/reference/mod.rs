@@ -72,7 +72,7 @@ const SETTINGS: &[SettingDoc] = &[
         "a name",
         Unset,
         "Separates the rows of applications that share a table. **With a new namespace, a reader \
-         [starts afresh](deploy.md#keep-or-share-the-table),** and can skip records.",
+         [starts afresh](deploy.md#change-the-namespace-or-the-table),** and can skip records.",
     ),
     text(
         "STREAM_ROLE_ARN",

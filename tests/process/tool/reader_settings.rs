@@ -251,7 +251,7 @@ async fn bucket_gets_no_record_until_its_owner_is_named() {
     let [_, error] = tool.run("run --no-follow -- false", 2).await;
     assert!(error.contains(missing), "{error}");
     let checking = tool.clone().with("AWS_ENDPOINT_URL_S3", s3().await);
-    checking.fails("check", 2, "the new template supplies it").await;
+    checking.fails("check", 2, "leasehold's template supplies it").await;
     assert!(bucket.objects().await.is_empty());
 
     let tool = tool.with(BUCKET_OWNER, ACCOUNT);
