@@ -215,6 +215,49 @@ fn advice_for_edits_and_saved_files() {
 }
 
 #[test]
+fn advice_for_marks() {
+    check([
+        Case {
+            from: FILE,
+            options: "--apply --skip 2",
+            kind: ErrorKind::Marked,
+            state: StateAtFailure { rest: saved(), marked: 3, ..begun() },
+            expected: "
+                help: if you are not sure, deliver the marked records with `leasehold redrive --from kept --apply --unconfirmed apply`, which may repeat them
+                help: only if the real handler has had ALL marked records, in every batch, pass over them with `leasehold redrive --from kept --apply --unconfirmed delete`",
+        },
+        Case {
+            from: QUEUE,
+            options: "--edit --apply",
+            kind: ErrorKind::Marked,
+            state: StateAtFailure { can_edit_doubts: true, ..StateAtFailure::default() },
+            expected: "
+                help: if you are not sure, deliver the marked records with `leasehold redrive --edit --apply --unconfirmed apply`, which may repeat them
+                help: only if the real handler has had ALL marked records, in every batch, pass over them with `leasehold redrive --edit --apply --unconfirmed delete`",
+        },
+        // With transactions, the tool would refuse `--edit` beside `--unconfirmed`.
+        Case {
+            from: QUEUE,
+            options: "--edit --apply",
+            kind: ErrorKind::Marked,
+            state: StateAtFailure::default(),
+            expected: "
+                help: if you are not sure, deliver the marked records with `leasehold redrive --apply --unconfirmed apply`, which may repeat them
+                help: only if the real handler has had ALL marked records, in every batch, pass over them with `leasehold redrive --apply --unconfirmed delete`",
+        },
+        Case {
+            from: FILE,
+            options: "--apply",
+            kind: ErrorKind::Interrupted,
+            state: StateAtFailure { marked: 3, ..begun() },
+            expected: "
+                note: the rest is NOT saved, so the next redrive stops at the marks of the 3 records that this one has applied
+                help: continue with `leasehold redrive --apply`",
+        },
+    ]);
+}
+
+#[test]
 fn advice_for_limits_of_time_and_memory() {
     check([
         Case {
