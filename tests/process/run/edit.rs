@@ -51,9 +51,7 @@ impl Laptop {
     fn edited_files(&self) -> Vec<String> {
         let names = self.directory.path().read_dir().unwrap();
         let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        names
-            .filter(|name| name.starts_with("edited-orders") && !name.ends_with(".redriven"))
-            .collect()
+        names.filter(|name| name.starts_with("edited-orders")).collect()
     }
 
     fn drafts(&self) -> Vec<String> {

@@ -86,14 +86,16 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
         assert!(shown("skip 0 --output skipped.jsonl", 0).await.contains("Skipped 100 records"));
         until("the other records", async || handled.lock().unwrap().len() == 20).await;
         assert!(!shown("status", 0).await.contains("blocked"));
-        probe.assert_healthy().await;
+        probe.assert_has("awaits_redrive", "100 records AWAIT A REDRIVE").await;
         tool.fails("skip 0", 5, "not blocked").await;
         assert!(shown("redrive --from skipped.jsonl --apply", 1).await.contains("--keep-going"));
         let text =
             shown("redrive --from skipped.jsonl --apply --keep-going --kept bad.jsonl", 1).await;
         assert!(text.contains(&format!("failed: the record {} of", all[16])), "{text}");
         assert!(text.contains("99 records applied, 1 failed (saved in \"bad.jsonl\")\n"), "{text}");
-        assert!(text.contains("the old file again would apply 99 records twice"), "{text}");
+        probe.assert_has("awaits_redrive", "1 record AWAITS A REDRIVE").await;
+        let text = shown("redrive --from skipped.jsonl --apply", 5).await;
+        assert!(text.contains("has 99 marked records"), "{text}");
         let kept = shown("redrive --from bad.jsonl --records", 0).await;
         assert!(kept.contains("  not json\n") && kept.contains("1 batch with 1 record"), "{kept}");
     };

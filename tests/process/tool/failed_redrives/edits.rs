@@ -70,7 +70,10 @@ async fn only_the_rest_of_an_edited_file_is_advised() {
     println!("{printed}");
     assert_eq!(printed.matches("--from").count(), printed.matches("--from kept-").count());
     let edited = &serde_json::from_str::<Value>(&incident.read("report")).unwrap()["edited_file"];
-    assert!(error.contains(&format!("\"skipped\" or {edited} again would apply 35 records twice")));
+    for old in ["skipped", edited.as_str().unwrap()] {
+        let refusal = incident.run(&format!("leasehold redrive --from {old} --apply"), 5).await;
+        assert!(refusal.contains("has 35 marked records"), "{refusal}");
+    }
 
     let incident = incident.editing_with("s/?$//");
     incident.run(advised(&error, "correct it"), 0).await;

@@ -13,7 +13,7 @@ impl Incident {
         names.filter(|name| name.starts_with("kept-")).collect()
     }
 
-    fn store_aggregate(&self, sequence: u64, users: &[&'static str]) {
+    pub(super) fn store_aggregate(&self, sequence: u64, users: &[&'static str]) {
         let batch = self.batch(0, &[sequence], &[]);
         let data =
             users.iter().fold(Aggregate::default(), |all, user| all.user("key", *user)).seal();
@@ -159,6 +159,13 @@ async fn rest_that_cannot_be_saved_counts_the_doubles() {
     // Even root cannot write to a folder that was removed.
     let line = "sh -c 'mkdir gone && cd gone && rmdir ../gone && leasehold redrive --from - --apply' <skipped";
     let error = incident.run(line, 1).await;
+    assert!(error.contains("cannot write") && error.contains("marks of the 2 records"), "{error}");
+    assert!(incident.run(APPLY, 5).await.contains("has 2 marked records"));
+
+    let incident = Incident::start(1).await;
+    incident.store(&incident.batch(0, &[1, 2, 3], &[3]));
+    incident.deny_marks();
+    let error = incident.run(line, 1).await;
     assert!(error.contains("cannot write") && error.contains("apply 2 records twice"), "{error}");
     assert!(!error.contains("help:"), "{error}");
 }
@@ -186,27 +193,32 @@ async fn closed_pipe_is_reported_only_after_records_were_applied() {
 }
 
 #[tokio::test]
-async fn success_warns_of_a_second_redrive_unless_transactions_are_on() {
-    for (tables, ending) in [
-        ("", "The file is unchanged, so redriving it again would apply 2 records twice.\n"),
-        ("lists", "The file is unchanged.\n"),
+async fn success_warns_of_a_second_redrive_that_nothing_would_stop() {
+    let warning = "The file is unchanged, so redriving it again would apply 2 records twice.\n";
+    for (tables, options, ending) in [
+        ("", "--unconfirmed apply", warning),
+        ("", "", "The file is unchanged.\n"),
+        ("lists", "--unconfirmed apply", "The file is unchanged.\n"),
     ] {
         let incident = Incident::start(1).await.with("LEASEHOLD_TRANSACTION_TABLES", tables);
         incident.store(&incident.batch(0, &[1, 2], &[]));
-        incident.run(&format!("{APPLY} --yes"), 0).await;
+        incident.run(&format!("{APPLY} --yes {options}"), 0).await;
         assert!(incident.printed().ends_with(ending), "{}", incident.printed());
     }
 }
 
 #[tokio::test]
-async fn success_after_an_edit_warns_of_both_files_unless_transactions_are_on() {
+async fn success_after_an_edit_warns_of_both_files_if_nothing_would_stop_them() {
     let warning =
         "Redriving either the original or the edited file again would apply 2 records twice.";
-    for tables in ["", "lists"] {
+    for (tables, is_unprotected) in [("", true), ("", false), ("lists", false)] {
         let incident = Incident::start(1).await.with("LEASEHOLD_TRANSACTION_TABLES", tables);
         incident.store(&incident.batch(0, &[1, 2], &[2]));
+        if is_unprotected {
+            incident.deny_marks();
+        }
         incident.run(&format!("{APPLY} --edit --yes"), 0).await;
         let printed = incident.printed();
-        assert_eq!(printed.contains(warning), tables.is_empty(), "{printed}");
+        assert_eq!(printed.contains(warning), is_unprotected, "{printed}");
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A record's payload is its number, with a question mark if it is wrong. A table's item has its number as its id.
 
+mod calls;
 mod causes;
 mod copies;
 mod destination;
@@ -11,6 +12,7 @@ mod fan_out_mappings;
 mod files;
 mod limits;
 mod mappings;
+mod marks;
 mod neglected;
 mod omitted;
 mod other_handler;
@@ -18,6 +20,7 @@ mod overlaps;
 mod parked_keys;
 mod paused;
 mod programs;
+mod receipts;
 mod releases;
 mod replies;
 mod retries;
@@ -34,6 +37,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use leasehold::Record;
 use leasehold::destination::{FailedBatch, Fit};
+use leasehold::time::Timestamp;
 use leasehold_testkit::proxy::{Error, FaultProxy, Gate, Rule};
 use leasehold_testkit::target::{Reply, Target};
 use serde_json::json;
@@ -175,6 +179,12 @@ impl Incident {
         }
     }
 
+    /// Like [`Self::batch`], given up at a time of its own, so that it shares its marks' row with no other batch.
+    fn own_batch(&self, shard: u32, numbers: &[u64], wrong: &[u64]) -> FailedBatch {
+        let at = Timestamp::from_secs(1_700_000_000 + self.storage().documents.len() as i64);
+        FailedBatch { at, ..self.batch(shard, numbers, wrong) }
+    }
+
     fn store(&self, batch: &FailedBatch) {
         self.store_text(document(batch));
     }
@@ -256,6 +266,12 @@ impl Incident {
         self.lambda.rule(Rule::any().answer(expired.clone()));
         self.world.dynamo_proxy.rule(Rule::any().answer(expired));
         self.storage().fault = Some(("", "ExpiredToken"));
+    }
+
+    /// As with the permissions that a redrive needed before it wrote marks.
+    fn deny_marks(&self) {
+        let denial = Rule::on("UpdateItem").answer(Error::denied_dynamo("UpdateItem"));
+        self.world.dynamo_proxy.rule(denial);
     }
 
     fn fail_calls(&self, fault: impl FnMut(&[u64]) -> Option<(usize, Reply)> + Send + 'static) {

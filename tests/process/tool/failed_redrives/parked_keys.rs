@@ -135,3 +135,21 @@ async fn yes_answers_the_question() {
     assert_eq!(incident.tool.typing(&line, "keys are parked", "").await, Some(0));
     assert_eq!(incident.applied().await, [3]);
 }
+
+#[tokio::test]
+async fn unpark_of_a_standard_queue_advises_a_repair_only_if_keys_are_parked() {
+    let refusal = async |incident: Incident| {
+        let incident = incident.with("LEASEHOLD_ON_FAILURE", QUEUE.trim_start_matches("--from "));
+        let refusal = incident.run(&format!("{APPLY} --unpark"), 2).await;
+        assert!(incident.applied().await.is_empty());
+        refusal
+    };
+    let parked = refusal(parked_in(SHARD).await).await;
+    assert!(parked.contains(&format!("run `leasehold pause --wait`, `{APPLY}`")), "{parked}");
+
+    let unparked = refusal(given_up_across_a_split().await).await;
+    let advice = format!(
+        "only if the handler just counts, run `{APPLY}`; for any other handler, follow \"Overtaken records\""
+    );
+    assert!(unparked.contains(&advice) && !unparked.contains("--release"), "{unparked}");
+}

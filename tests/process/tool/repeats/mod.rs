@@ -1,8 +1,10 @@
-//! A file that is redriven again without transactions, and the note `FILE.redriven` (§risks-need-consent).
+//! A file that is redriven again without transactions, and which targets share its marks (§risks-need-consent).
+//!
+//! `failed_redrives/marks.rs` follows the commands that a refusal prints.
 
 mod exports;
 
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
@@ -10,6 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use leasehold::Record;
 use leasehold::destination::{FailedBatch, Fit};
+use leasehold::time::Timestamp;
 use leasehold_testkit::target::{Reply, Target};
 use serde_json::json;
 
@@ -17,7 +20,7 @@ use super::redrive::failed;
 use super::*;
 
 const APPLY: &str = "redrive --from skipped --apply";
-const WARNING: &str = "would get records TWICE";
+const REFUSAL: &str = " marked record";
 const EDITOR_OPENS: &str = "Waiting for the editor";
 
 #[derive(Default)]
@@ -97,15 +100,11 @@ impl Desk {
         std::fs::read_to_string(self.path(name)).unwrap()
     }
 
-    /// The names of the files that the tool has saved with this `prefix`, without their notes.
+    /// The names of the files that the tool has saved with this `prefix`.
     fn saved(&self, prefix: &str) -> Vec<String> {
         let entries = self.folder.path().read_dir().unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        names
-            .filter(|name| {
-                name.starts_with(prefix) && name.contains(".jsonl") && !name.contains(".redriven")
-            })
-            .collect()
+        names.filter(|name| name.starts_with(prefix) && name.ends_with(".jsonl")).collect()
     }
 
     fn command(&self, line: &str) -> Command {
@@ -126,7 +125,7 @@ impl Desk {
     async fn refuses(&self, line: &str) -> String {
         let before = self.applied();
         let printed = self.run(line, 5).await;
-        assert!(printed.contains(WARNING) && !printed.contains(EDITOR_OPENS), "{line}\n{printed}");
+        assert!(printed.contains(REFUSAL) && !printed.contains(EDITOR_OPENS), "{line}\n{printed}");
         assert_eq!(self.applied(), before, "{line}");
         printed
     }
@@ -141,33 +140,52 @@ impl Desk {
 }
 
 #[tokio::test]
-async fn second_redrive_asks_under_any_name() {
+async fn second_redrive_stops_under_any_name() {
     let desk = Desk::start().await;
     let original = desk.read("skipped");
     desk.run(APPLY, 0).await;
     let printed = desk.refuses(APPLY).await;
-    assert!(printed.contains("2 batches of this file (lines 1, 2)"), "{printed}");
-    assert!(desk.run("redrive --from skipped", 0).await.contains(WARNING));
+    assert!(printed.contains(&format!("batch 1 of {SHARD} has 2 marked records")), "{printed}");
+    let row = desk.world.dynamo.rows(TABLE).await.into_values().next().unwrap();
+    let marked_at = Timestamp::from_millis(row["marked_at"].as_n().unwrap().parse().unwrap());
+    assert!(printed.contains(&format!(" at {marked_at}, possibly in a trial")), "{printed}");
 
     symlink(desk.path("skipped"), desk.path("link")).unwrap();
     desk.refuses("redrive --from link --apply").await;
     desk.refuses(&format!("{APPLY} --handler lambda:worker:live")).await;
-    let declined = terminal::run(desk.command(APPLY), terminal::decline).await;
-    assert_eq!((declined.code, declined.questions()), (Some(5), vec!["Redrive anyway?"]));
+    desk.refuses(&format!("{APPLY} --yes --keep-going")).await;
+    let typed = terminal::run(desk.command(APPLY), terminal::agree).await;
+    assert_eq!((typed.code, typed.questions()), (Some(5), vec![]));
     assert_eq!(desk.applied(), [1, 2, 3, 4]);
 
-    assert!(desk.run(&format!("{APPLY} --yes"), 0).await.contains(WARNING));
+    desk.run(&format!("{APPLY} --unconfirmed apply"), 0).await;
     assert_eq!(desk.applied(), [1, 2, 3, 4, 1, 2, 3, 4]);
     assert_eq!(desk.read("skipped"), original);
+    assert!(!desk.path("skipped.redriven").exists());
 }
 
 #[tokio::test]
-async fn edit_notes_both_files_and_asks_before_the_editor_opens() {
+async fn dry_run_shows_the_marks() {
+    let desk = Desk::start().await;
+    desk.run(&format!("{APPLY} --shard 1"), 0).await;
+    let dry_run = format!("redrive --from {}", desk.path("skipped").display());
+    for options in ["", "--unconfirmed apply"] {
+        let plan = desk.tool.ok(&format!("{dry_run} {options}")).await;
+        let doubts = Vec::from_iter(plan.lines().filter(|line| line.starts_with("in doubt: ")));
+        assert!(doubts.len() == 1 && doubts[0].contains("2 records from 3 to 4"), "{plan}");
+    }
+    let report = desk.tool.ok(&format!("{dry_run} --json")).await;
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert_eq!(report["batches"][1]["states"][0]["cause"], "marked");
+}
+
+#[tokio::test]
+async fn edit_marks_both_files_and_stops_before_the_editor_opens() {
     let desk = Desk::start().await;
     desk.run(&format!("{APPLY} --edit"), 0).await;
     let edited = desk.saved("edited-");
     for file in ["skipped", &edited[0]] {
-        for options in ["--apply", "--edit --apply"] {
+        for options in ["--apply", "--edit --apply", "--edit"] {
             desk.refuses(&format!("redrive --from {file} {options}")).await;
         }
     }
@@ -175,105 +193,137 @@ async fn edit_notes_both_files_and_asks_before_the_editor_opens() {
 }
 
 #[tokio::test]
-async fn edited_file_of_a_dry_run_inherits_the_note() {
+async fn edited_file_of_a_dry_run_shares_the_marks() {
     let desk = Desk::start().await;
-    desk.run(&format!("{APPLY} --shard 0"), 0).await;
-    assert!(desk.run("redrive --from skipped --edit", 0).await.contains(WARNING));
+    desk.run(&format!("{APPLY} --shard 1"), 0).await;
+    desk.run("redrive --from skipped --edit --unconfirmed delete", 0).await;
 
     let apply = format!("redrive --from {} --apply", desk.saved("edited-")[0]);
-    assert!(desk.refuses(&apply).await.contains("(line 1)"));
-    desk.run(&format!("{apply} --skip 1"), 0).await;
-    assert_eq!(desk.applied(), [1, 2, 3, 4]);
+    assert!(desk.refuses(&format!("{apply} --shard 1")).await.contains("batch 2 of"));
+    desk.run(&format!("{apply} --unconfirmed delete"), 0).await;
+    assert_eq!(desk.applied(), [3, 4, 10, 2]);
 }
 
 #[tokio::test]
-async fn edit_without_a_target_asks_for_the_noted_one() {
+async fn all_targets_share_the_marks_if_the_reader_has_no_function() {
     let mut desk = Desk::start().await;
     desk.tool.0.retain(|(name, _)| name != "LEASEHOLD_HANDLER");
-    let program = "-- tee -a events";
-    desk.run(&format!("{APPLY} {program}"), 0).await;
-    let printed = desk.run("redrive --from skipped --edit", 5).await;
-    assert!(printed.contains("with that --handler or program"), "{printed}");
-
-    desk.run(&format!("redrive --from skipped --edit {program}"), 0).await;
-    desk.refuses(&format!("redrive --from {} --apply {program}", desk.saved("edited-")[0])).await;
+    desk.run(&format!("{APPLY} -- tee -a events"), 0).await;
+    desk.refuses("redrive --from skipped --edit").await;
+    desk.refuses(&format!("{APPLY} --handler lambda:worker")).await;
     assert_eq!(desk.read("events").lines().count(), 2);
 }
 
 #[tokio::test]
-async fn edit_of_a_selection_notes_only_its_lines() {
+async fn edit_of_a_selection_marks_only_its_batches() {
     let desk = Desk::start().await;
     desk.save(&[(1, [3, 4]), (0, [1, 2])]);
     desk.run(&format!("{APPLY} --edit --shard 0"), 0).await;
-    assert!(desk.refuses(APPLY).await.contains("1 batch of this file (line 2)"));
+    assert!(desk.refuses(APPLY).await.contains("batch 2 of"));
 
     desk.run(&format!("{APPLY} --skip 2"), 0).await;
     assert_eq!(desk.applied(), [10, 2, 3, 4]);
 }
 
 #[tokio::test]
-async fn after_a_failure_only_applied_records_ask() {
+async fn after_a_failure_only_applied_records_are_marked() {
     let desk = Desk::start().await;
     desk.fail_at(Some(1));
     desk.run(APPLY, 1).await;
-    assert!(!desk.path("skipped.redriven").exists());
+    assert!(desk.world.dynamo.rows(TABLE).await.is_empty());
 
     desk.fail_at(Some(2));
     desk.run(APPLY, 1).await;
     desk.fail_at(None);
-    let printed = desk.refuses(APPLY).await;
-    assert!(
-        printed.contains("(line 1)") && printed.contains("the file that it saved"),
-        "{printed}"
-    );
+    assert!(desk.refuses(APPLY).await.contains("has 1 marked record:"));
 
     desk.run(&format!("redrive --from {} --apply", desk.saved("kept-")[0]), 0).await;
     assert_eq!(desk.applied(), [1, 2, 3, 4]);
 }
 
 #[tokio::test]
-async fn other_targets_and_other_batches_ask_nothing() {
+async fn other_targets_and_other_batches_have_their_own_marks() {
     let desk = Desk::start().await;
-    let trials = ["-- tee -a first-secret", "-- tee -a second-secret", "--handler jsonl:copy"];
+    let trials = ["-- tee -a secret", "--handler lambda:first", "--handler lambda:second"];
     for target in trials {
         desk.run(&format!("{APPLY} {target}"), 0).await;
     }
     desk.run(&format!("{APPLY} --shard 0"), 0).await;
     desk.run(&format!("{APPLY} --shard 1"), 0).await;
-    desk.refuses(&format!("{APPLY} {}", trials[0])).await;
-    desk.refuses(&format!("{APPLY} --handler jsonl:./copy")).await;
-    assert_eq!(desk.read("first-secret").lines().count(), 2);
+    desk.refuses(&format!("{APPLY} -- tee -a other")).await;
+    desk.refuses(&format!("{APPLY} --handler lambda:first:live")).await;
+    assert_eq!(desk.read("secret").lines().count(), 2);
 
     desk.save(&[(0, [5, 6])]);
     desk.run(APPLY, 0).await;
-    assert_eq!(desk.applied(), [1, 2, 3, 4, 5, 6]);
-
-    assert!(!desk.read("skipped.redriven").contains("secret"));
-    let mode = desk.path("skipped.redriven").metadata().unwrap().permissions().mode();
-    assert_eq!(mode & 0o077, 0);
+    assert_eq!(desk.applied(), [&[1, 2, 3, 4].repeat(3)[..], &[5, 6]].concat());
+    assert!(!format!("{:?}", desk.world.dynamo.rows(TABLE).await).contains("secret"));
 }
 
 #[tokio::test]
-async fn transactions_need_no_note() {
+async fn jsonl_neither_writes_nor_reads_marks() {
+    let desk = Desk::start().await;
+    let copy = format!("{APPLY} --handler jsonl:copy");
+    for line in [&copy, APPLY, &copy] {
+        desk.run(line, 0).await;
+    }
+    assert_eq!((desk.applied(), desk.read("copy").lines().count()), (vec![1, 2, 3, 4], 8));
+}
+
+#[tokio::test]
+async fn without_a_lease_table_a_redrive_warns_that_nothing_stops_the_next() {
+    let mut desk = Desk::start().await;
+    desk.tool.0.retain(|(name, _)| name != "LEASEHOLD_TABLE");
+    for _ in 0..2 {
+        let printed = desk.run(&format!("{APPLY} -- tee -a events"), 0).await;
+        assert!(printed.contains("again would apply 4 records twice"), "{printed}");
+    }
+    assert_eq!(desk.read("events").lines().count(), 4);
+}
+
+#[tokio::test]
+async fn transactions_need_no_marks() {
     let mut desk = Desk::start().await;
     desk.tool = desk.tool.with("LEASEHOLD_TRANSACTION_TABLES", "totals");
     // The batches have no receipts, which is a risk of its own.
-    let line = format!("{APPLY} --unconfirmed apply");
+    let line = format!("{APPLY} --yes");
     desk.run(&line, 0).await;
-    assert!(!desk.run(&line, 0).await.contains(WARNING));
+    desk.run(&line, 0).await;
     assert_eq!(desk.applied(), [1, 2, 3, 4]);
-    assert!(!desk.path("skipped.redriven").exists());
+    assert!(desk.world.dynamo.rows(TABLE).await.values().all(|row| !row.contains_key("marked")));
+
+    let printed = desk.run(&format!("{APPLY} --edit --unconfirmed apply"), 2).await;
+    assert!(printed.contains("with transactions, --edit cannot"), "{printed}");
 }
 
 #[tokio::test]
-async fn unwritable_note_warns_and_unreadable_one_asks() {
+async fn note_of_an_earlier_release_asks_unless_all_batches_are_newer() {
+    const WARNING: &str = "may get records TWICE";
     let desk = Desk::start().await;
-    // Unlike a folder's mode, this stops root too.
-    symlink("missing/note", desk.path("skipped.redriven")).unwrap();
-    let printed = desk.run(APPLY, 0).await;
-    assert_eq!(printed.matches("TWICE without asking").count(), 1, "{printed}");
+    let note = desk.path("skipped.redriven");
+    let asks = async |line: &str| {
+        let printed = desk.run(line, 5).await;
+        assert!(printed.contains(WARNING) && !printed.contains(EDITOR_OPENS), "{line}\n{printed}");
+    };
+    // A note that cannot be read, or that has no time, may be about any batch.
+    std::fs::create_dir(&note).unwrap();
+    asks(APPLY).await;
+    std::fs::remove_dir(&note).unwrap();
+    std::fs::write(&note, "cut off").unwrap();
+    asks(APPLY).await;
 
-    std::fs::create_dir_all(desk.path("missing/note")).unwrap();
-    assert!(desk.run(APPLY, 5).await.contains("cannot read"));
+    std::fs::write(&note, "2026-01-31T12:00:00.000Z 0123\n").unwrap();
+    symlink(desk.path("skipped"), desk.path("link")).unwrap();
+    for line in [APPLY, "redrive --from link --apply", "redrive --from skipped --edit"] {
+        asks(line).await;
+    }
+    assert!(desk.run("redrive --from skipped", 0).await.contains(WARNING));
+    assert!(desk.applied().is_empty());
+
+    let one_is_newer = desk.read("skipped").replacen("1970-01-01", "2026-02-01", 1);
+    std::fs::write(desk.path("skipped"), one_is_newer).unwrap();
+    asks(APPLY).await;
+    desk.run(&format!("{APPLY} --shard 0"), 0).await;
+    desk.run(&format!("{APPLY} --shard 1 --yes"), 0).await;
     assert_eq!(desk.applied(), [1, 2, 3, 4]);
 }
