@@ -13,10 +13,19 @@ def read(name):
 
 
 class Copied(unittest.TestCase):
-    def test_an_update_stops_a_cargo_lambda_that_would_delete_the_settings(self):
-        pages = read("docs/guides/cargo-lambda.md") + read("docs/upgrading.md")
-        _creation, *updates = re.findall(r"cargo lambda deploy orders-reader .+", pages)
-        self.assertEqual([" --merge-env " in command for command in updates], [True] * 3)
+    def test_the_pages_ask_for_a_cargo_lambda_that_links_for_arm64(self):
+        """Versions before 1.9.2 reject an argument that Rust 1.100 gives the linker."""
+        for name in (
+            "README.md",
+            "deploy/terraform/README.md",
+            "docs/guides/cargo-lambda.md",
+            "docs/guides/rust-handlers.md",
+            "docs/upgrading.md",
+            "examples/rust-handler/README.md",
+            "examples/rust-handler/template/README.md",
+        ):
+            versions = re.findall(r"cargo-lambda[^\d\n]*?(1\.\d+\.\d+) or newer", read(name))
+            self.assertEqual(set(versions), {"1.9.2"}, name)
 
     def test_the_pages_ask_for_a_sam_that_deploys_the_latest_build(self):
         """With CARGO_TARGET_DIR, the versions from 1.157 to 1.164 deploy an earlier build."""
