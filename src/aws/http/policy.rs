@@ -24,6 +24,21 @@ pub(super) const MAX_HANDSHAKES: usize = 4;
 /// the process is short of CPU, which more handshakes make worse.
 const LARGE_POOL: usize = 32;
 
+/// How long the network may take none of a request that [`MustNotArriveLate`], before the kernel ends its connection.
+///
+/// Closing the socket would not do: an ordinary request fits into the kernel's buffer, and the kernel goes on sending it
+/// for minutes, even after the process has died. The request could then arrive after its retry, and write last
+/// (§calls-never-overlap). The retry's wait allows 10 s for a late start, and a stall takes about half of that.
+///
+/// A long call, or a slow or frozen process, leaves the kernel nothing to send, so it is no stall. But the kernel also
+/// ends a call after one unanswered keep-alive probe, when the next probe is due 75 s later.
+const LONGEST_STALL: Duration = Duration::from_secs(5);
+
+/// Marks an `Invoke` that its caller retries after a lost reply. It gets a connection that ends at a stall.
+#[derive(Clone)]
+#[cfg_attr(not(feature = "lambda-target"), allow(dead_code, reason = "no function is invoked"))]
+pub(crate) struct MustNotArriveLate;
+
 /// The requests that a pool carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Traffic {
@@ -32,14 +47,19 @@ pub(super) enum Traffic {
     /// Their responses last for minutes, and are read at the pace of a handler.
     EventStreams,
     /// Lambda's `Invoke`. Any number of large responses may stay unread until there is memory for them.
-    Invocations,
+    Invocations {
+        /// Whether they [`MustNotArriveLate`].
+        ends_at_stall: bool,
+    },
 }
 
 impl Traffic {
     pub(super) fn of<Body>(request: &Request<Body>) -> Self {
         match request.headers().get("x-amz-target") {
             Some(target) if target.as_bytes().ends_with(b".SubscribeToShard") => Self::EventStreams,
-            None if request.uri().path().ends_with("/invocations") => Self::Invocations,
+            None if request.uri().path().ends_with("/invocations") => Self::Invocations {
+                ends_at_stall: request.extensions().get::<MustNotArriveLate>().is_some(),
+            },
             _ => Self::Calls,
         }
     }
@@ -47,14 +67,20 @@ impl Traffic {
     pub(super) fn windows(self) -> Windows {
         match self {
             Self::Calls | Self::EventStreams => Windows::SHARED,
-            Self::Invocations => Windows::INDEPENDENT,
+            Self::Invocations { .. } => Windows::INDEPENDENT,
         }
+    }
+
+    /// The socket's `TCP_USER_TIMEOUT`. `None` leaves the system's default, which is about 15 minutes.
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux has this option"))]
+    pub(super) fn longest_stall(self) -> Option<Duration> {
+        matches!(self, Self::Invocations { ends_at_stall: true }).then_some(LONGEST_STALL)
     }
 
     /// How many requests to put on a connection on which the server allows so many.
     pub(super) fn stream_limit(self, allowed: usize) -> usize {
         match self {
-            Self::Calls | Self::Invocations => allowed,
+            Self::Calls | Self::Invocations { .. } => allowed,
             Self::EventStreams => allowed.min(FULL_WINDOWS as usize),
         }
     }

@@ -327,7 +327,7 @@ struct ConnectionTask(ConnectionRef);
 impl ConnectionTask {
     async fn run(self, began: Moment, connect_timeout: Duration, span: Span) {
         let Some(host) = self.0.host.upgrade() else { return };
-        let connecting = host.dialer.connect(&host.origin, host.traffic.windows(), connect_timeout);
+        let connecting = host.dialer.connect(&host.origin, host.traffic, connect_timeout);
         let connected = connecting.instrument(span).await;
         let (sender, driver) = match connected {
             Ok(connection) => connection,

@@ -2,13 +2,19 @@
 
 use std::time::Duration;
 
-use leasehold::destination::{DestinationError, DestinationErrorKind, FailedBatch};
-use leasehold::{Destination, Run};
+use leasehold::destination::{DestinationError, DestinationErrorKind, Discard, FailedBatch};
+use leasehold::{Destination, Run, Subscription};
 use tokio::time::sleep;
 
 use super::site::{Answer, OK, Request, SERVER_ERROR, Script, Site};
 use super::{secs, subscription};
 use crate::support::warnings::Warnings;
+
+const NO_WRITES: Answer = Answer::Reply(r#"{"TransactItems":[]}"#);
+
+fn transactional() -> Subscription {
+    subscription().transaction_tables(["totals"])
+}
 
 /// §calls-never-overlap
 #[seeded::test]
@@ -45,17 +51,65 @@ async fn wait_counts_from_the_end_of_a_slow_upload() {
 }
 
 #[seeded::test]
-async fn transaction_is_retried_after_the_usual_backoff() {
-    const NO_WRITES: Answer = Answer::Reply(r#"{"TransactItems":[]}"#);
+async fn transaction_that_has_a_reply_is_retried_after_the_usual_backoff() {
+    const FAILED: Answer = Answer::Reply(r#"{"statusCode":500}"#);
     let scripts: [fn(usize, &Request) -> Script; 2] = [
         |number, _| if number == 0 { SERVER_ERROR } else { NO_WRITES }.at_once(),
-        |number, _| if number == 0 { Answer::Reset } else { NO_WRITES }.at_once(),
+        |number, _| if number == 0 { FAILED } else { NO_WRITES }.at_once(),
     ];
     for script in scripts {
         let site = Site::new(30, script);
-        let subscription = subscription().transaction_tables(["totals"]);
-        assert_eq!(site.serve(subscription, sleep(secs(3))).await.records, 1, "{site:#?}");
+        assert_eq!(site.serve(transactional(), sleep(secs(3))).await.records, 1, "{site:#?}");
     }
+}
+
+/// §call-fits-the-run
+#[seeded::test]
+async fn burst_of_resets_gives_no_transaction_up() {
+    let log = Warnings::listen();
+    let site = Site::new(1, |_, request| {
+        if request.began < secs(8) { Answer::Reset } else { NO_WRITES }.at_once()
+    });
+    let subscription = transactional().maximum_retry_attempts(2).on_failure(Discard);
+    let summary = site.serve(subscription, sleep(secs(20))).await;
+
+    assert_eq!((summary.records, summary.given_up), (1, 0), "{site:#?}");
+    site.assert_began_at(1, 5);
+    site.assert_began_at(2, 10);
+    // The wait is longer than the function's timeout, but it is not the handler's.
+    assert!(summary.handler_ms < 1_000, "{summary:?}");
+    assert!(!log.text().contains("target_timeout_exceeded"), "{}", log.text());
+}
+
+/// §what-is-an-attempt
+#[seeded::test]
+async fn transaction_that_always_loses_its_reply_is_given_up() {
+    let site = Site::new(30, |_, _| Answer::Reset.at_once());
+    let subscription = transactional().maximum_retry_attempts(2).on_failure(Discard);
+    let summary = site.serve(subscription, sleep(secs(30))).await;
+    assert_eq!((summary.given_up, site.requests().len()), (1, 3), "{site:#?}");
+}
+
+/// The wait also follows a batch's last attempt, or the burst would take the next batches too.
+#[seeded::test]
+async fn burst_of_resets_costs_one_transaction_without_retries() {
+    let site = Site::new(30, |_, request| {
+        if request.began < secs(4) { Answer::Reset } else { NO_WRITES }.at_once()
+    });
+    site.scene.put(&site.shard(), ["b", "c"]);
+    let subscription = transactional().batch_size(1).maximum_retry_attempts(0).on_failure(Discard);
+    assert_eq!(site.serve(subscription, sleep(secs(20))).await.given_up, 1, "{site:#?}");
+}
+
+#[seeded::test]
+async fn run_that_ends_in_a_transactions_wait_leaves_the_batch_to_the_next() {
+    let site =
+        Site::new(1, |number, _| if number == 0 { Answer::Reset } else { NO_WRITES }.at_once());
+    let subscription = transactional().maximum_retry_attempts(0).on_failure(Discard);
+    let broker = site.scene.broker().subscribe(subscription, site.target());
+    let first = broker.run(Run::lasting(secs(4))).await.unwrap();
+    let second = broker.run(Run::lasting(secs(4))).await.unwrap();
+    assert_eq!((first.given_up, second.records, second.given_up), (0, 1, 0), "{site:#?}");
 }
 
 #[seeded::test]
@@ -86,8 +140,7 @@ async fn wait_gives_no_healthy_record_up() {
         0 => SERVER_ERROR.after(Duration::from_millis(100)),
         _ => OK.at_once(),
     });
-    let subscription =
-        subscription().maximum_retry_attempts(0).on_failure(leasehold::destination::Discard);
+    let subscription = subscription().maximum_retry_attempts(0).on_failure(Discard);
     let broker = site.scene.broker().subscribe(subscription, site.target());
     let mut records = 0;
     for _ in 0..2 {

@@ -3,6 +3,7 @@
 //! Most of each case is a wait for a lease or a timeout, so the cases of a test run side by side.
 
 pub(crate) mod site;
+mod stalls;
 mod times;
 
 use futures_util::future::join_all;

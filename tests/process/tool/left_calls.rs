@@ -1,9 +1,14 @@
-//! `release` and `pause --wait` after a lease that may have left a call running (§calls-never-overlap).
+//! `release` and `pause --wait` after a lease that may have left a call running, and a redrive whose request stalls
+//! (§calls-never-overlap).
 
 use aws_sdk_dynamodb::types::AttributeValue::{N, S};
+use leasehold::Record;
+use leasehold::destination::{FailedBatch, Fit};
+use leasehold_testkit::stall::StallingRelay;
+use leasehold_testkit::target::{Reply, Target};
 
 use super::*;
-use crate::processes::{now_ms, number};
+use crate::processes::{now_ms, number, secs};
 
 #[tokio::test]
 async fn release_keeps_the_expiry_and_pause_waits_for_the_call() {
@@ -47,4 +52,38 @@ async fn expiry_a_day_ahead_delays_no_pause() {
         .with("LEASEHOLD_TARGET_TIMEOUT_MS", 1_000);
     let [_, notes] = tool.run("pause --wait", 0).await;
     assert!(!notes.contains("may have left a call"), "{notes}");
+}
+
+/// The bytes of a record whose request stalls.
+pub(super) const STALLED_DATA: usize = 10_000;
+
+/// Runs a command that must succeed, although its call of the handler stalls for longer than a run would allow.
+pub(super) async fn outlasting_a_stall(tool: &Tool, line: &str, relay: &StallingRelay) {
+    let tool = tool.clone().with("AWS_ENDPOINT_URL_LAMBDA", relay.url());
+    relay.stall_next();
+    let stall = async {
+        relay.stalled().await;
+        tokio::time::sleep(secs(8)).await;
+        relay.drain().await
+    };
+    let (_, delivered) = tokio::join!(tool.ok(line), stall);
+    assert!(delivered > STALLED_DATA, "a request of only {delivered} bytes has stalled");
+}
+
+#[tokio::test]
+async fn redrive_outlasts_a_stalled_request() {
+    let world = world(1).await;
+    let batch = super::redrive::failed(&world, 0, &[1]);
+    let record = Record { data: vec![b'x'; STALLED_DATA].into(), ..batch.records[0].clone() };
+    let batch = FailedBatch { records: [record].into(), ..batch };
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("skipped");
+    let document = batch.documents(Fit::within(200_000)).next().unwrap().unwrap();
+    std::fs::write(&file, document.json).unwrap();
+
+    let target = Target::start(|_| Reply::raw("null")).await;
+    let tool = Tool::of(&world).with("LEASEHOLD_HANDLER", "lambda:worker");
+    let line = format!("redrive --from {} --apply --yes", file.display());
+    outlasting_a_stall(&tool, &line, &StallingRelay::start(&target.url())).await;
+    assert_eq!(target.calls(), 1);
 }

@@ -19,6 +19,8 @@ use crate::world::{Call, Ending, Script, WindowCall, World, lock};
 const LARGE_STATE: usize = 1_100;
 /// With this, a state ends its window early.
 const TOO_LARGE_STATE: usize = 1 << 20;
+/// How long a transaction's call waits after a lost reply (§call-fits-the-run).
+const LOST_REPLY_WAIT_MS: u64 = 5_000;
 
 #[derive(Clone)]
 pub struct SimulatedHandler {
@@ -121,9 +123,13 @@ impl SimulatedHandler {
             Ending::Throttled => Err(HandlerError::throttled("the database is busy")),
             Ending::Hangs => Err(self.hang(script.shard, script.call_ms).await),
             Ending::LosesReply => {
-                // As `lambda:` does, it waits until a function that writes has ended.
-                let wait_ms = self.plan.settings.left_call_ms().map_or(0, |it| it + COLD_START_MS);
-                work(wait_ms.saturating_sub(script.call_ms)).await;
+                // As `lambda:` does, it waits until a function that writes has ended, or else for a moment.
+                let wait_ms = match self.plan.settings.left_call_ms() {
+                    Some(timeout_ms) => (timeout_ms + COLD_START_MS).saturating_sub(script.call_ms),
+                    None if batch.is_transactional() => LOST_REPLY_WAIT_MS,
+                    None => 0,
+                };
+                work(wait_ms).await;
                 Err(HandlerError::new("the connection was reset"))
             }
             Ending::Kills if self.is_function() => Err(HandlerError::new("Runtime.ExitError")),

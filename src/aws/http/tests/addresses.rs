@@ -13,12 +13,7 @@ async fn connect_past(first: SocketAddr, server: &Server) -> usize {
     let addresses = async { Ok(vec![first, server.address]) };
     let origin = Uri::from_static("https://localhost/");
     let _time = HeldClock::start();
-    let connecting = dialer.connect_via(
-        addresses,
-        &origin,
-        super::super::http2::Windows::SHARED,
-        Duration::from_secs(4),
-    );
+    let connecting = dialer.connect_via(addresses, &origin, Traffic::Calls, Duration::from_secs(4));
     // Only half of the limit passes, however long the handshake takes.
     let passing = async {
         for _ in 0..8 {

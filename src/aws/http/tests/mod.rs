@@ -9,6 +9,8 @@ mod resending;
 mod server;
 #[cfg(feature = "cli")]
 mod services;
+#[cfg(feature = "lambda-target")]
+mod stalls;
 mod uploads;
 
 use std::future::poll_fn;

@@ -7,6 +7,7 @@ mod plan;
 mod replaced;
 mod signals;
 mod spools;
+mod stalls;
 mod unhandled;
 
 use std::collections::HashMap;
