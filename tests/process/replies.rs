@@ -141,6 +141,22 @@ async fn other_forms_of_a_server_error_are_retried() {
 }
 
 #[tokio::test]
+async fn throttle_and_server_error_beside_an_empty_list_are_retried() {
+    let replies: [fn(&Value) -> Value; 3] = [
+        |_| json!({ "statusCode": 429 }),
+        |_| json!({ "statusCode": 500, "batchItemFailures": [] }),
+        |_| json!({ "statusCode": 503, "batchItemFailures": null }),
+    ];
+    join_all(replies.map(|reply| assert_stored(reply, &[0, 1, 0, 1, 2, 3, 4]))).await;
+}
+
+#[tokio::test]
+async fn list_that_names_a_record_decides_despite_a_status() {
+    let reply = |record: &Value| json!({ "statusCode": 500, "batchItemFailures": list(record) });
+    assert_stored(reply, &[0, 1, 2, 3, 4]).await;
+}
+
+#[tokio::test]
 async fn record_with_a_status_is_a_success() {
     assert_stored(|_| json!({ "id": 7, "status": 500 }), &[0, 1]).await;
 }

@@ -10,8 +10,8 @@ const CONFLUENT: &[u8] = b"\0\0\0\0\x2a";
 const CONFLUENT_WITH_UUID: &[u8] =
     b"\x01\xb7\xb4\xa7\xf0\x9c\x96\x4e\x4a\xa6\x87\xfb\x5d\xe9\xef\x0c\x63";
 
-/// [`WANTED`] in each format. The last two were put together from their headers and a compressor's output.
-const COMPRESSED: [&str; 10] = [
+/// [`WANTED`] in each format. The last three were put together from their headers and a compressor's output.
+const COMPRESSED: [&str; 11] = [
     // zstd, pzstd, lz4 and `lz4 -l`
     "28b52ffd04583900007b226e223a317dd4acbc73",
     "502a4d18040000001400000028b52ffd04583900007b226e223a317dd4acbc73",
@@ -25,6 +25,8 @@ const COMPRESSED: [&str; 10] = [
     // Snappy's framing format, and that of snappy-java
     "ff060000734e61507059010b0000a53002447b226e223a317d",
     "82534e415050590000000001000000010000000907187b226e223a317d",
+    // The blocks of lz4-java: a stored one, and the empty one that ends the stream
+    "4c5a34426c6f636b160700000007000000ed1b1c0b7b226e223a317d4c5a34426c6f636b16000000000000000000000000",
     // zlib behind Glue's header
     "0305b7b4a7f09c964e4aa687fb5de9ef0c63789cab56ca53b232ac0500086b0216",
 ];
