@@ -1,5 +1,7 @@
 //! `check` fails when it knows that the timeouts are wrong, and with `--strict` after any warning.
 
+mod duplicates;
+
 use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
