@@ -2,6 +2,7 @@
 
 mod destinations;
 mod fan_out;
+mod hosts;
 mod http2;
 mod kinesis_listing;
 mod kinesis_source;
