@@ -9,7 +9,6 @@ use super::delivery::Work;
 use super::end::ProcessEnd;
 use crate::engine::held_shard::HeldShard;
 use crate::engine::timing::LONGEST_RUN;
-use crate::lease::blocked::{BlockedBy, NO_ROOM_TO_PARK};
 use crate::report::problem::Problem;
 use crate::source::StreamFacts;
 use crate::util::sync::lock;
@@ -32,18 +31,7 @@ enum Outage {
 }
 
 impl ExpiryClock {
-    pub(super) fn note_failure(
-        &mut self,
-        shard: &HeldShard,
-        cause: BlockedBy,
-        problem: &Problem,
-        is_lasting: bool,
-    ) {
-        let is_outage = match cause {
-            BlockedBy::Throttled | BlockedBy::Unreachable | BlockedBy::Table => true,
-            BlockedBy::Destination => !problem.text().contains(NO_ROOM_TO_PARK),
-            BlockedBy::Records | BlockedBy::FinalCall => false,
-        };
+    pub(super) fn note_failure(&mut self, shard: &HeldShard, is_outage: bool, is_lasting: bool) {
         if !is_outage {
             self.end_outage(shard);
             self.failing_since.get_or_insert_with(Instant::now);

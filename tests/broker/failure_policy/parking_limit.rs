@@ -110,3 +110,39 @@ async fn keys_released_during_a_lease_make_room() {
     tokio::join!(broker.run(Run::lasting(secs(90))), release).0.unwrap();
     assert_eq!(letters.texts().len(), 150);
 }
+
+/// Whether a service drops its one record, which keeps failing until it is past the retention (§expired-records).
+async fn drops_expired_record(scene: Scene, subscription: Subscription) -> bool {
+    const DAY: u64 = 24 * 3_600;
+    scene.stream.retain(secs(DAY), false);
+    sleep(secs(DAY - 300)).await;
+
+    let log = Warnings::listen();
+    let down = |_: Batch| std::future::ready(Err::<(), _>(HandlerError::new("no database")));
+    let broker = scene.broker().subscribe(subscription, down);
+    tokio::time::timeout(secs(17 * 60), broker.run(Run::until_stopped())).await.unwrap_err();
+    log.text().contains("will be read again")
+}
+
+/// Its error has the words by which a stored row shows the limit.
+struct QuotingDestination;
+
+impl Destination for QuotingDestination {
+    async fn put(&self, _: &FailedBatch) -> Result<(), DestinationError> {
+        let text = "records can be given up only if their keys are parked";
+        Err(DestinationError::new(DestinationErrorKind::Destination, text))
+    }
+}
+
+#[seeded::test]
+async fn limit_is_no_outage() {
+    assert!(drops_expired_record(full_shard().await, parking(&Letters::default())).await);
+}
+
+#[seeded::test]
+async fn failing_destination_is_an_outage_whatever_its_message() {
+    let scene = Scene::new(1);
+    scene.put(&scene.shard(0), ["waits"]);
+    let subscription = parking(&Letters::default()).on_failure(QuotingDestination);
+    assert!(!drops_expired_record(scene, subscription).await);
+}
