@@ -116,7 +116,7 @@ async fn another_user_is_refused_and_named() {
             output => output.unwrap(),
         };
         assert_eq!(String::from_utf8_lossy(&output.stdout), "connected\n", "{host}");
-        tool.prints(&format!("refused a connection of user {NOBODY}")).await;
+        tool.prints(&format!("refused a connection of user {NOBODY} to the Runtime API")).await;
     }
 
     let invocation = own.next().await;
