@@ -114,6 +114,7 @@ impl std::fmt::Debug for AnyHandler {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Handler for AnyHandler {
     fn handle(&self, batch: Batch) -> impl Future<Output = Result<Handled, HandlerError>> + Send {
         ErasedHandler::handle(&*self.0, batch)
