@@ -39,9 +39,9 @@ async fn skip_unblocks_a_run_that_fails_on_a_whole_aggregate() {
     let is_blocked = |status: &Value| status["shards"][0]["blocked"]["first"] == aggregate;
     tool.run_script("cat >/dev/null; exit 1", is_blocked).await;
     let status = tool.ok("status").await;
-    assert!(status.contains("consumed by `leasehold run`\n"), "{status}");
+    assert!(status.contains("consumed by a local run\n"), "{status}");
     let status = tool.clone().with("LEASEHOLD_DEAGGREGATE", false).ok("status").await;
-    assert!(status.contains("consumed by `leasehold run` with whole aggregates"), "{status}");
+    assert!(status.contains("consumed by a local run with whole aggregates"), "{status}");
 
     let unpacking = tool.clone().with("LEASEHOLD_DEAGGREGATE", true);
     let [records, warnings] = unpacking.run("inspect 0 --records 100 --json", 0).await;

@@ -25,7 +25,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::{ROOT, assert_released_at, example, handled};
-use crate::processes::{LONG_MARGIN, STREAM, TABLE, holders, put, secs, world};
+use crate::processes::{
+    LONG_MARGIN, STREAM, TABLE, assert_unowned, holders, put, secs, text, world,
+};
 
 /// The `LEASEHOLD_` variables that a file of the checkout sets.
 fn settings_in(path: &str) -> BTreeMap<String, String> {
@@ -33,6 +35,13 @@ fn settings_in(path: &str) -> BTreeMap<String, String> {
     let settings = text.split_whitespace().filter(|word| word.starts_with("LEASEHOLD_"));
     let pairs = settings.filter_map(|setting| setting.split_once('='));
     pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+/// The key of the only shard's row, with the example's local settings.
+fn local_shard_row() -> String {
+    let settings = settings_in("examples/service/local.env");
+    let namespace = settings.get("LEASEHOLD_NAMESPACE").map(String::as_str);
+    leasehold::lease::LeaseKey::shard(namespace, STREAM, "shardId-000000000000").to_string()
 }
 
 /// The reports in the embedded metric format that a service has printed.
@@ -102,7 +111,11 @@ async fn service_checkpoints_with_its_local_settings() {
     assert_eq!(handled(&service, "one").await, ["one"]);
     service.terminate();
     assert!(within("its end", service.wait()).await.success(), "{}", service.output());
-    assert_released_at(&world, &sequence).await;
+    let rows = world.dynamo.rows(TABLE).await;
+    assert_eq!(text(&rows[&local_shard_row()], "checkpoint"), Some(sequence.as_str()));
+    assert_unowned(&world).await;
+    // A service counts as deployed, so `make watch` would refuse a row that the two share.
+    assert!(!rows.contains_key(STREAM), "{rows:#?}");
 }
 
 #[tokio::test]

@@ -24,8 +24,7 @@ async fn redrive(program: &Path, arguments: &[&str]) -> Function {
         .args(arguments.iter().copied());
     let tool = tool.spawn().await;
 
-    let took_shard =
-        async || world.dynamo.row(TABLE, "orders:shardId-000000000000").await.is_some();
+    let took_shard = async || world.dynamo.row(TABLE, &super::local_shard_row()).await.is_some();
     until("the redrive's end", async || !tool.is_alive() || took_shard().await).await;
     // If the tool still runs, it must end its program.
     tool.terminate();
