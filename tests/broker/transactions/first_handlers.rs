@@ -1,16 +1,24 @@
 //! The transactional handlers that people write first, with the default settings.
 
 use std::assert_matches;
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold::destination::GivenUp;
-use leasehold::{Aggregate, Batch, Cause, Error, Record, Run, Writes};
+use leasehold::handler::AnyHandler;
+use leasehold::{
+    Aggregate, Batch, Cause, Error, Handled, Handler, HandlerError, Record, Run, Writes, each,
+    each_with, with,
+};
 
 use super::service::Fault;
 use super::{Stage, action, increment, increments, once_each, subscription, text};
 use crate::support::warnings::Warnings;
 
 const MINUTE: Duration = Duration::from_secs(60);
+
+const TURN_OFF: &str =
+    "give LEASEHOLD_TRANSACTION_TABLES (the stack's TransactionTables) an empty value";
 
 /// Adds each payment, on the condition that it was not added before.
 fn with_markers(batch: &[Record]) -> Writes {
@@ -81,14 +89,67 @@ async fn an_aggregate_that_exceeds_a_transaction_names_the_setting() {
 async fn a_handler_that_keeps_returning_no_writes_is_called_once_a_minute() {
     let stage = Stage::with(0..3);
     let calls = stage.calls.clone();
+    // Unlike `()`, this type can hold writes, so only the calls show that there are none.
     let writes_by_itself = move |batch: Batch| {
         calls.lock().unwrap().push(batch.len());
-        std::future::ready(())
+        std::future::ready(Handled::All)
     };
     let broker = stage.broker(subscription(), writes_by_itself);
     let error = broker.run(Run::lasting(5 * MINUTE)).await.unwrap_err();
     assert_eq!(stage.calls().len(), 3 + 4);
     assert!(error.to_string().contains("a version that writes by itself"), "{error}");
+    assert!(error.to_string().contains(TURN_OFF), "{error}");
+}
+
+#[seeded::test]
+async fn a_handler_that_returns_nothing_is_refused_before_its_first_call() {
+    let stage = Stage::with(0..3);
+    let calls = stage.calls.clone();
+    let plain = move |batch: Batch| {
+        calls.lock().unwrap().push(batch.len());
+        std::future::ready(())
+    };
+    let fallible = |_: Batch| async { Ok::<_, HandlerError>(()) };
+    let handlers = [
+        AnyHandler::new(plain.clone()),
+        AnyHandler::new(Arc::new(plain)),
+        AnyHandler::new(fallible),
+        AnyHandler::new(each(|_: Record| async {})),
+        AnyHandler::new(each_with((), |(), _, _| async { anyhow::Ok(()) })),
+        AnyHandler::new(with((), |(), _| async { anyhow::Ok(()) })),
+    ];
+    for handler in handlers {
+        let error =
+            stage.broker(subscription(), handler).run(stage.scene.once()).await.unwrap_err();
+        assert_matches!(error, Error::Config(_));
+        assert!(error.to_string().contains(TURN_OFF), "{error}");
+    }
+    assert_eq!(stage.calls(), [0; 0]);
+
+    stage.run(subscription()).await.unwrap();
+    assert_eq!(stage.service.counts(), once_each(0..3));
+}
+
+#[seeded::test]
+async fn a_handler_whose_type_can_hold_writes_is_called() {
+    struct Own;
+    impl Handler for Own {
+        async fn handle(&self, batch: Batch) -> Result<Handled, HandlerError> {
+            Ok(Handled::Commit(increments(&batch)))
+        }
+    }
+    let commit = |record: Record| Handled::Commit(increments(&[record]));
+    let handlers = [
+        AnyHandler::new(Own),
+        AnyHandler::new(|batch: Batch| async move { Own.handle(batch).await }),
+        AnyHandler::new(each(move |record| async move { commit(record) })),
+        AnyHandler::new(each_with((), move |(), _, it| async move { anyhow::Ok(commit(it)) })),
+    ];
+    for handler in handlers {
+        let stage = Stage::with(0..3);
+        stage.broker(subscription(), handler).run(stage.scene.once()).await.unwrap();
+        assert_eq!(stage.service.counts(), once_each(0..3));
+    }
 }
 
 #[seeded::test]

@@ -1,4 +1,5 @@
-//! `leasehold run` as a process. Its basic contract is tested in `reading.rs`.
+//! `leasehold run` as a process, and the other ways to run a handler on a laptop. The basic contract of `run` is tested
+//! in `reading.rs`.
 #![cfg(feature = "cli")]
 
 mod bad_record;
@@ -6,7 +7,9 @@ mod bootstrap;
 mod crash;
 mod edit;
 mod first_bug;
+mod function_variables;
 mod handlers;
+mod ledger;
 mod options;
 mod outage;
 mod recipes;
@@ -18,6 +21,8 @@ mod terminal;
 mod trial;
 mod unhandled;
 mod unix;
+mod watch;
+mod without_writes;
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -64,6 +69,20 @@ impl Laptop {
             sequences.push(processes::put(&laptop.world, payload.as_bytes()).await);
         }
         (laptop, sequences)
+    }
+
+    /// Reads the changes of the empty table `orders`, whose key is `id`.
+    async fn on_table() -> Self {
+        let mut laptop = Self::new(1).await;
+        laptop.world.dynamo.create_table_with_stream("orders", "id").await;
+        let streams = laptop.world.dynamo.url();
+        let spools = laptop.directory.path().display().to_string();
+        laptop.set([
+            ("LEASEHOLD_STREAMS", "dynamodb:orders"),
+            ("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", &streams),
+            ("TMPDIR", &spools),
+        ]);
+        laptop
     }
 
     fn set<'a>(&mut self, variables: impl IntoIterator<Item = (&'a str, &'a str)>) {

@@ -1,0 +1,190 @@
+//! A run under `cargo lambda watch` leaves a deployed reader's rows alone (§watch-leaves-deployed-rows).
+//!
+//! These tests imitate the two signs of `watch`. tests/e2e/test_cargo_lambda_watch.py has the real program.
+
+use aws_sdk_dynamodb::types::AttributeValue;
+use leasehold_testkit::function::Function;
+use leasehold_testkit::runtime::{Invocation, Outcome};
+use serde_json::json;
+
+use super::*;
+use crate::processes::{binary, put, secs};
+
+const SET_BY_LAMBDA: &str = "AWS_LAMBDA_INITIALIZATION_TYPE";
+const REFUSAL: &str = "belong to a deployed reader";
+
+/// What starts a run.
+#[derive(Clone, Copy, Debug)]
+struct Host {
+    has_lambdas_variable: bool,
+    has_real_deadline: bool,
+}
+
+const LAMBDA: Host = Host { has_lambdas_variable: true, has_real_deadline: true };
+const EMULATOR: Host = Host { has_lambdas_variable: false, has_real_deadline: true };
+const WATCH: Host = Host { has_lambdas_variable: false, has_real_deadline: false };
+/// Also `watch` with the variable that lifts the refusal.
+const LAMBDA_AFTER_ITS_DEADLINE: Host =
+    Host { has_lambdas_variable: true, has_real_deadline: false };
+
+impl Host {
+    /// Runs the ready-made reader until it has caught up. Returns the outcome, and the records' sequence numbers.
+    async fn run(self, laptop: &Laptop) -> (Outcome, Vec<String>) {
+        let output = tempfile::NamedTempFile::new().unwrap();
+        let function = if self.has_lambdas_variable {
+            Function::builder(binary())
+        } else {
+            Function::builder("/usr/bin/env").args(["-u", SET_BY_LAMBDA, &binary()])
+        };
+        let function = function.envs(laptop.env.clone()).envs([
+            ("LEASEHOLD_HANDLER", format!("jsonl:{}", output.path().display()).as_str()),
+            ("LEASEHOLD_START_AT", "trim_horizon"),
+            ("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true"),
+            ("LEASEHOLD_RUN_MS", "180000"),
+        ]);
+        let invocation = if self.has_real_deadline {
+            Invocation::default()
+        } else {
+            Invocation::default().deadline_at(600_000)
+        };
+        let outcome = function.spawn().await.invoke(invocation).await;
+
+        let records = json_lines(&std::fs::read_to_string(output).unwrap());
+        let sequences = records.iter().map(|it| it["sequence"].as_str().unwrap().to_owned());
+        (outcome, sequences.collect())
+    }
+
+    /// The sequence numbers of a run that must succeed.
+    async fn reads(self, laptop: &Laptop) -> Vec<String> {
+        let (outcome, sequences) = self.run(laptop).await;
+        assert!(outcome.is_ok(), "{self:?}: {outcome:?}");
+        sequences
+    }
+
+    async fn assert_reads_a_new_record(self, laptop: &Laptop) {
+        let sequence = put(&laptop.world, b"new").await;
+        assert_eq!(self.reads(laptop).await, [sequence], "{self:?}");
+    }
+}
+
+/// Asserts that a run under `watch` handles no record and changes no row. Returns its error.
+async fn assert_watch_is_refused(laptop: &Laptop) -> String {
+    let rows = laptop.world.dynamo.rows(TABLE).await;
+    let (outcome, taken) = WATCH.run(laptop).await;
+    assert_eq!(taken, [""; 0], "the deployed reader will never get these records");
+    assert_eq!(laptop.world.dynamo.rows(TABLE).await, rows);
+    let error = outcome.unwrap_err().message;
+    assert_has(&error, REFUSAL);
+    error
+}
+
+async fn tool(laptop: &Laptop, line: &str) -> String {
+    let [out, _] = Running::start(laptop.tool(line)).ends(0).await;
+    out
+}
+
+#[tokio::test]
+async fn deployed_reader_gets_the_records_that_watch_was_refused() {
+    let laptop = Laptop::new(1).await;
+    LAMBDA.assert_reads_a_new_record(&laptop).await;
+    let waiting = put(&laptop.world, b"order").await;
+
+    let error = assert_watch_is_refused(&laptop).await;
+    for part in [
+        "the rows \"orders\" of table leases",
+        "run --in-memory",
+        "if this is `make local`'s table, restart that",
+        "AWS_LAMBDA_INITIALIZATION_TYPE=on-demand",
+    ] {
+        assert_has(&error, part);
+    }
+    let (text, _summary) = error.split_once("\nsummary: ").unwrap();
+    assert!(!text.to_lowercase().contains("namespace"), "{text}");
+
+    assert_eq!(LAMBDA.reads(&laptop).await, [waiting]);
+}
+
+/// A run that reported the pause would lead a developer to resume production.
+#[tokio::test]
+async fn paused_reader_is_refused_too() {
+    let laptop = Laptop::new(1).await;
+    LAMBDA.assert_reads_a_new_record(&laptop).await;
+    tool(&laptop, "pause").await;
+    assert_watch_is_refused(&laptop).await;
+}
+
+#[tokio::test]
+async fn unreadable_entry_counts_as_deployed() {
+    let (laptop, all) = Laptop::with_records(&["order"]).await;
+    let entry = [("consumption".to_owned(), AttributeValue::S("of a later release".into()))];
+    laptop.world.dynamo.put_row(TABLE, STREAM, entry.into()).await;
+    assert_watch_is_refused(&laptop).await;
+    assert_eq!(LAMBDA.reads(&laptop).await, all);
+}
+
+#[tokio::test]
+async fn one_sign_of_watch_alone_counts_as_deployed() {
+    let play = async |host: Host| {
+        let laptop = Laptop::new(1).await;
+        // The second run finds the first one's entry.
+        for _ in 0..2 {
+            host.assert_reads_a_new_record(&laptop).await;
+        }
+        assert_watch_is_refused(&laptop).await;
+    };
+    tokio::join!(play(EMULATOR), play(LAMBDA_AFTER_ITS_DEADLINE));
+}
+
+#[tokio::test]
+async fn watch_keeps_its_table_until_a_deployed_reader_uses_it() {
+    let laptop = Laptop::new(1).await;
+    for _ in 0..2 {
+        WATCH.assert_reads_a_new_record(&laptop).await;
+    }
+    assert_has(&tool(&laptop, "status").await, "consumed by a local run");
+
+    // The tool's `run` shares the table without a question.
+    put(&laptop.world, b"for the tool").await;
+    assert_last_line(&laptop.start(DRAIN, "cat").ends(0).await[1], "1 record handled");
+    WATCH.assert_reads_a_new_record(&laptop).await;
+
+    LAMBDA.assert_reads_a_new_record(&laptop).await;
+    assert_watch_is_refused(&laptop).await;
+}
+
+#[tokio::test]
+async fn watch_continues_after_a_reset_and_an_import() {
+    let (laptop, all) = Laptop::with_records(&["a", "b"]).await;
+    let reset = "reset --to trim_horizon --apply --yes";
+    // First on a new table, and then on one that has the entry of `watch`.
+    for _ in 0..2 {
+        tool(&laptop, reset).await;
+        assert_eq!(WATCH.reads(&laptop).await, all);
+    }
+
+    let (laptop, all) = Laptop::with_records(&["a", "b"]).await;
+    laptop.world.dynamo.create_table("kcl", "leaseKey", None).await;
+    let lease = [("leaseKey", "shardId-000000000000"), ("checkpoint", &all[0])];
+    let lease = lease.map(|(name, text)| (name.to_owned(), AttributeValue::S(text.to_owned())));
+    laptop.world.dynamo.put_items("kcl", &[lease.into()]).await;
+    tool(&laptop, "import --from kcl --apply --yes").await;
+    assert_eq!(WATCH.reads(&laptop).await, all[1..]);
+}
+
+#[tokio::test]
+async fn watch_continues_after_a_backfill() {
+    let laptop = Laptop::on_table().await;
+    let put_item = async |id: &str| {
+        let item = [("id".to_owned(), AttributeValue::S(id.to_owned()))].into();
+        laptop.world.dynamo.put_items("orders", &[item]).await;
+    };
+    put_item("old").await;
+    // The item must be older than the backfill's position.
+    tokio::time::sleep(secs(3)).await;
+    assert_has(&tool(&laptop, "backfill --apply --margin 1 -- cat").await, "Delivered 1 item.");
+
+    put_item("new").await;
+    assert_eq!(WATCH.reads(&laptop).await.len(), 1);
+    let status: Value = serde_json::from_str(&tool(&laptop, "status --json").await).unwrap();
+    assert_eq!(status["consumption"]["local"], json!(true));
+}
