@@ -28,6 +28,8 @@ class RustTutorial(Tutorial):
         self.follow(first, page.pop("Create the project"))
         expected = project_template((ROOT / "template.yaml").read_text("utf-8"), "order-counts")
         self.assertEqual((project / "template.yaml").read_text("utf-8"), expected)
+        # The checkout's format check covers the project's code, so `cargo fmt --check` passes with the same settings.
+        self.assertEqual((project / "rustfmt.toml").read_bytes(), (ROOT / "rustfmt.toml").read_bytes())
         self.check_a_name_with_underscores(first)
         [test] = page.pop("Test the handler")
         if BUILDS_PROJECT:
@@ -53,6 +55,11 @@ class RustTutorial(Tutorial):
             self.follow(first, steps)
 
         shell = self.deploy_and_repair(page, on_aws=page.pop("Deploy it to AWS"))
+        # The terminal answers every question, so a redrive would also have succeeded after this warning.
+        typed = "".join(log.read_text("utf-8", errors="replace") for log in self.aws.logs.glob("typed-*.log"))
+        self.assertIn("1 record applied", typed)
+        self.assertNotIn("this shell's variables", typed)
+
         stack = production.Update(self, shell, "order-counts", totals={"coffee": 5, "tea": 7})
         runbook = Runbook(self, stack)
         runbook.follow_before_production()
