@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use leasehold::time::Timestamp;
 use leasehold_testkit::proxy::Rule;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::site::Site;
 use crate::processes::{STREAM, now_ms};
@@ -60,6 +60,30 @@ impl History {
         Timestamp::from_secs(self.now - hours * HOUR_SECS)
     }
 
+    /// Makes a read from a time in the past begin at the first record that seems that new. The stand-in goes by the
+    /// real times, and would begin at the oldest record. Call this once the stream has all its records of the past.
+    pub(super) async fn seek_by_age(&self, site: &Site) {
+        let now = self.now;
+        let shards = site.world.kinesis.records(STREAM).await;
+        let in_the_past = move |request: &Value| {
+            request["Timestamp"].as_f64().is_some_and(|time| time < now as f64)
+        };
+        let seek = move |request: &mut Value| {
+            let time = request["Timestamp"].as_f64().unwrap();
+            let records = &shards[request["ShardId"].as_str().unwrap()];
+            let last_older = records.iter().rfind(|record| {
+                ((now - age_of_payload(record.data.as_ref()) * HOUR_SECS) as f64) < time
+            });
+            if let Some(record) = last_older {
+                request.as_object_mut().unwrap().remove("Timestamp");
+                request["ShardIteratorType"] = json!("AFTER_SEQUENCE_NUMBER");
+                request["StartingSequenceNumber"] = json!(record.sequence_number);
+            }
+        };
+        let rule = Rule::on("GetShardIterator").matching(in_the_past).change_request(seek);
+        site.world.kinesis_proxy.rule(rule);
+    }
+
     /// Removes the records that are over a day old. Until then, runs read them as they did at the time.
     pub(super) async fn expire(&self, site: &Site, objection: Objection) {
         self.has_expired.store(true, Ordering::SeqCst);
@@ -71,6 +95,9 @@ impl History {
 }
 
 fn age_in_hours(record: &Value) -> i64 {
-    let data = STANDARD.decode(record["Data"].as_str().unwrap()).unwrap();
-    serde_json::from_slice::<Value>(&data).unwrap()["hours_ago"].as_i64().unwrap()
+    age_of_payload(&STANDARD.decode(record["Data"].as_str().unwrap()).unwrap())
+}
+
+fn age_of_payload(payload: &[u8]) -> i64 {
+    serde_json::from_slice::<Value>(payload).unwrap()["hours_ago"].as_i64().unwrap()
 }

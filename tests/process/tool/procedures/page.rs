@@ -65,6 +65,25 @@ impl Section {
         Self { place, text }
     }
 
+    /// All of a step in the section's numbered list, with its blocks.
+    pub(super) fn whole_step(&self, number: u32) -> Self {
+        let Self { place, text: first } = self.step(number);
+        let rest = self.lines().skip_while(|line| *line != first).skip(1);
+        let indented = rest.take_while(|line| line.is_empty() || line.starts_with(' '));
+        let text = Vec::from_iter([first.as_str()].into_iter().chain(indented)).join("\n");
+        Self { place, text }
+    }
+
+    /// The text from the words `first` up to the words `next`, such as a step with its blocks.
+    #[track_caller]
+    pub(super) fn passage(&self, first: &str, next: &str) -> Self {
+        self.assert_says(first);
+        let rest = &self.text[self.text.find(first).expect(first)..];
+        let place = format!("the passage {first:?} of {}", self.place);
+        let Some((text, _)) = rest.split_once(next) else { panic!("no {next:?} follows {place}") };
+        Self { place, text: text.to_owned() }
+    }
+
     #[track_caller]
     pub(super) fn assert_says(&self, text: &str) {
         let section = Vec::from_iter(self.text.split_whitespace()).join(" ");

@@ -1,12 +1,13 @@
 //! The repairs after a wrong filter and after wrong totals, wherever the wrong deployment began.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aws_sdk_dynamodb::types::AttributeValue;
 use leasehold::time::Timestamp;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::runtime::Invocation;
-use leasehold_testkit::wait::until;
+use leasehold_testkit::terminal;
+use leasehold_testkit::wait::{until, within};
 use serde_json::{Value, json};
 
 use super::deployment_log::{
@@ -71,6 +72,22 @@ struct Incident {
 
 fn sale(key: &str) -> Value {
     json!({ "key": key, "type": "sale" })
+}
+
+/// A sale that the wrong filter matches too.
+fn matching_sale(key: &str) -> Value {
+    json!({ "key": key, "type": "sale", "typ": "sale" })
+}
+
+/// Compares only the keys if the `log` shows a lost lease, after which records repeat. A stalled machine loses leases.
+#[track_caller]
+fn assert_totals(site: &Site, expected: BTreeMap<String, u32>, log: &str) {
+    let totals = site.handled().totals;
+    if lost_leases(log) > 0 {
+        assert!(totals.keys().eq(expected.keys()), "{totals:?}");
+    } else {
+        assert_eq!(totals, expected);
+    }
 }
 
 impl Incident {
@@ -210,15 +227,13 @@ impl Incident {
         for key in &self.handled_since {
             let warning =
                 "before you deploy.** Otherwise the replay counts the newest records twice.";
-            Section::of("alarms", "EverythingFilteredAlarm").assert_says(warning);
+            let section = Section::of("alarms", "EverythingFilteredAlarm");
+            section.assert_says(warning);
+            section.assert_says("Rolling `Filter` back needs the pause of step 1 too");
+            Section::of("operations", "Deployments").assert_says("Rolling `Filter` back needs");
             expected.insert(key.clone(), 2);
         }
-        // A stalled machine loses leases, and records then repeat.
-        if lost_leases(&self.log) > 0 {
-            assert_eq!(self.handled_keys(), expected.into_keys().collect());
-        } else {
-            assert_eq!(self.site.handled().totals, expected);
-        }
+        assert_totals(&self.site, expected, &self.log);
     }
 
     async fn assert_miscounted_records_are_found(self, log: &DeploymentLog<'_>) {
@@ -303,6 +318,53 @@ async fn after_a_rollback(fault: Fault, logging: Logging) {
     incident.repair().await;
 }
 
+/// The user records after the last match must arrive, and those before it must not repeat.
+async fn with_the_last_match_inside_an_aggregate() {
+    let mut incident = Incident::start(Fault::Filter, Logging::Complete).await;
+    incident.deploy();
+    let users = [matching_sale("one"), matching_sale("two"), sale("three"), sale("four")];
+    incident.site.write_aggregate(&users).await;
+    incident.write_and_run("wrong").await;
+    incident.repair().await;
+}
+
+/// The parent's `tail` also prints its child's match, which is no position of the parent. That match has overtaken a
+/// dropped record of the parent, so the parent's rewind warns of old values.
+async fn with_matches_across_a_reshard(only_counts: bool) {
+    let mut incident = Incident::start(Fault::Filter, Logging::Complete).await;
+    incident.deploy();
+    incident.site.write(matching_sale("in-the-parent")).await;
+    incident.site.write(json!({ "key": "a", "value": 1, "type": "sale" })).await;
+    incident.split(SHARD).await;
+    incident.site.write(json!({ "key": "a", "value": 2, "type": "sale", "typ": "sale" })).await;
+    incident.write_and_run("wrong").await;
+
+    let repair = FilterRepair::begin(&incident.site, MISTYPED).await;
+    incident.choose_runs(false);
+    let site = &incident.site;
+    let (earlier, later) = incident.log.split_at(incident.deployed_at);
+    let log = DeploymentLog { earlier, later, time_less_lag: None };
+    let answer = if only_counts { terminal::agree } else { terminal::decline };
+    let mut notices = String::new();
+    for rewind in repair.rewinds(site, &log).await {
+        notices += &site.type_in(&rewind, answer).await.screen;
+    }
+    assert_eq!(notices.matches("OLD values").count(), 1, "{notices}");
+
+    let step = Section::of("alarms", "EverythingFilteredAlarm").whole_step(5);
+    if only_counts {
+        step.assert_says("If your handler only counts or appends, confirm that warning.");
+        repair.resume(site).await;
+        let log = site.tick().await;
+        assert_totals(site, site.written().totals, &log);
+    } else {
+        step.assert_says("only upserts or deletes, answer no, and follow [Replay]");
+        site.rewind().await;
+        site.tick().await;
+        site.assert_replayed();
+    }
+}
+
 async fn with_a_complete_log(fault: Fault) {
     tokio::join!(
         Box::pin(after_a_kill(fault, Logging::Complete)),
@@ -326,6 +388,54 @@ async fn with_an_old_log_or_none(fault: Fault) {
 #[tokio::test]
 async fn filters_repair_begins_where_the_deployment_began() {
     with_a_complete_log(Fault::Filter).await;
+}
+
+#[tokio::test]
+async fn filters_repair_continues_after_each_shards_last_match() {
+    tokio::join!(
+        Box::pin(with_the_last_match_inside_an_aggregate()),
+        Box::pin(with_matches_across_a_reshard(true)),
+        Box::pin(with_matches_across_a_reshard(false))
+    );
+}
+
+/// The wrong filter's run is still reading when the repair begins.
+#[tokio::test]
+async fn filters_repair_ends_the_run_of_two_streams() {
+    const STREAMS: [&str; 2] = [STREAM, "refunds"];
+    let mut site = Site::start().await;
+    site.world.kinesis.create_stream(STREAMS[1], 1).await;
+    site.set("LEASEHOLD_STREAMS", STREAMS.join(","));
+    site.set(FILTER, MISTYPED);
+    for stream in STREAMS {
+        site.write_to_stream(stream, matching_sale(&format!("{stream}-matched"))).await;
+        site.write_to_stream(stream, sale(&format!("{stream}-dropped"))).await;
+    }
+
+    let old_reader = site.reader(&[]).await;
+    let old_run = old_reader.invoke(Invocation::default().within(secs(900)));
+    let step_one = async {
+        until("both matches", async || site.handled().totals.len() == STREAMS.len()).await;
+        let first = FilterRepair::begin_on(&site, MISTYPED, STREAMS[0]).await;
+        [first, FilterRepair::begin_on(&site, MISTYPED, STREAMS[1]).await]
+    };
+    let (outcome, repairs) = tokio::join!(within("the old run's end", old_run), step_one);
+    outcome.unwrap();
+    let log = final_output(&old_reader).await;
+
+    site.set(FILTER, RIGHT);
+    site.tick().await;
+    for (stream, repair) in STREAMS.iter().zip(&repairs) {
+        let field = format!(r#""stream":"{stream}""#);
+        let later = Vec::from_iter(log.lines().filter(|line| line.contains(&field))).join("\n");
+        let log = DeploymentLog { earlier: "", later: &later, time_less_lag: None };
+        for rewind in repair.rewinds(&site, &log).await {
+            site.notices(&rewind).await;
+        }
+    }
+    let [repair, _] = repairs;
+    repair.resume(&site).await;
+    site.tick_and_assert_right().await;
 }
 
 #[tokio::test]
