@@ -38,8 +38,8 @@ const NOT_IN_ROW: [&str; 9] = [
 ];
 
 /// The same for `StreamRow`.
-const NOT_IN_STREAM_ROW: [&str; 5] =
-    ["claimed_by", "claimed_until", "consumption", "filtered", "target_timeout_ms"];
+const NOT_IN_STREAM_ROW: [&str; 6] =
+    ["claimed_by", "claimed_until", "consumption", "filtered", "gap_at", "target_timeout_ms"];
 
 /// Parts of the keys of rows that are neither a shard's nor a stream's. The Python tests open these too.
 const OTHER_ROWS: [&str; 4] = [":window/", ":receipt:", ":rewinds:", ":backfill"];
@@ -193,7 +193,7 @@ async fn stored_rows_of_each_version_open_whole() {
         [&shards[..], &streams[..], &[table_shard]].concat()
     });
     let table = Table::new().await;
-    for version in (1..=13).chain([15, 16]).map(|number| format!("v{number}")) {
+    for version in (1..=13).chain(15..=17).map(|number| format!("v{number}")) {
         for (name, item) in items(&format!("{version}/rows.json")) {
             let stored_key = table.put(item).await;
             if OTHER_ROWS.iter().any(|part| stored_key.contains(part)) {

@@ -1,4 +1,4 @@
-//! Which expired shards are gaps, and what is read before it expires (§gap-is-wanted).
+//! Which expired shards are gaps, and what is read before it expires (§gap-is-wanted, §gap-is-stored).
 
 use std::collections::VecDeque;
 
@@ -7,6 +7,7 @@ use leasehold::handler::Count;
 use leasehold_testkit::streams::Listing;
 
 use super::*;
+use crate::support::gap_at;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -105,6 +106,7 @@ async fn a_gap_that_runs_have_passed_does_not_stop_later_ones() {
     scene.catch_up().await;
     aging.wait(29).await;
     assert!(scene.catch_up().await.gaps > 0);
+    assert!(gap_at(&scene.leases, STREAM).await.is_some());
     scene.put("b");
     aging.wait(4).await;
     assert_eq!(scene.run(failing(), until_caught_up()).await.unwrap().gaps, 0);
@@ -132,15 +134,17 @@ async fn a_parent_that_expires_soon_after_the_first_run_stops_its_child() {
 
 #[seeded::test]
 async fn a_bounded_read_that_has_ended_does_not_fail_when_its_shards_expire() {
-    let scene = Scene::new(1);
-    let mut aging = Aging::of(&scene);
-    scene.put("a");
-    let bounded = failing().until(scene.now() + secs(5));
-    for _ in 0..3 {
-        scene.run(bounded.clone(), Run::lasting(secs(100))).await.unwrap();
-        aging.wait(20).await;
+    for subscription in [failing(), orders()] {
+        let scene = Scene::new(1);
+        let mut aging = Aging::of(&scene);
+        scene.put("a");
+        let bounded = subscription.until(scene.now() + secs(5));
+        for _ in 0..5 {
+            scene.run(bounded.clone(), Run::lasting(secs(100))).await.unwrap();
+            aging.wait(20).await;
+        }
+        assert_eq!((&*scene.handled(), gap_at(&scene.leases, STREAM).await), ("a", None));
     }
-    assert_eq!(scene.handled(), "a");
 }
 
 #[seeded::test]
@@ -154,6 +158,42 @@ async fn a_lost_change_is_reported_although_no_later_one_exists() {
     assert_eq!(scene.run_during(30, async {}).await.gaps, 1);
     scene.put("c");
     assert_eq!((scene.catch_up().await.gaps, &*scene.handled()), (0, "ac"));
+    assert!(gap_at(&scene.leases, STREAM).await.is_some());
+}
+
+/// Three quiet hours, and then a break of 22 hours.
+#[seeded::test]
+async fn an_idle_tables_gap_is_counted_but_not_stored() {
+    let scene = Scene::new(1);
+    scene.put("a");
+    scene.catch_up().await;
+    sleep(3 * HOUR).await;
+    scene.catch_up().await;
+    sleep(22 * HOUR).await;
+    scene.table.trim(&scene.shard());
+    scene.put("b");
+    assert_eq!((scene.catch_up().await.gaps, &*scene.handled()), (1, "ab"));
+    assert_eq!(gap_at(&scene.leases, STREAM).await, None);
+}
+
+/// The changes expire during the first call, and no earlier run has stored how far behind the shard is.
+#[seeded::test]
+async fn changes_that_expire_under_a_new_reader_are_stored_as_a_gap() {
+    let scene = Scene::new(1);
+    for _ in 0..20 {
+        scene.put("a");
+        scene.table.idle(&scene.shard(), 1);
+    }
+    sleep(24 * HOUR - secs(60)).await;
+    let expiry = async {
+        sleep(secs(120)).await;
+        scene.table.trim(&scene.shard());
+    };
+    let run = scene.run_slowly(orders().batch_size(1), Run::lasting(secs(600)), secs(180));
+    let (summary, ()) = tokio::join!(run, expiry);
+    assert_eq!(summary.unwrap().gaps, 1);
+    assert!(scene.handled().len() < 20);
+    assert!(gap_at(&scene.leases, STREAM).await.is_some());
 }
 
 #[seeded::test]

@@ -65,6 +65,7 @@ async fn unfinished_parent_that_expired_is_one_gap() {
     notes.sort();
     assert_eq!(notes, ["left", "right"], "all of them, whatever start_at says");
     assert_eq!(summary.gaps, 1);
+    assert!(scene.gap_at().await.is_some());
     assert_eq!(from(&summary, &left), Some(Origin::Parent));
     let listings = stream.calls("list_shards");
     assert!((2..=8).contains(&listings), "further listings confirm the expiry: {listings}");

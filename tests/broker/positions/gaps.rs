@@ -1,4 +1,4 @@
-//! §gap-is-counted: checkpoints older than the stream's retention.
+//! §gap-is-counted, §gap-is-stored: checkpoints older than the stream's retention.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use tokio::time::sleep;
 use super::{HOUR, MINUTE, calls, pass, read_all};
 use crate::support::{STREAM, Scene, messages, name};
 
-const DAY: Duration = Duration::from_secs(24 * 3_600);
+pub(super) const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 /// A stream with one day of retention that was unread for two: "lost" has expired, and "left" has
 /// not. `refuses` is whether the service rejects an expired position.
-async fn scene_with_gap(refuses: bool) -> Scene {
+pub(super) async fn scene_with_gap(refuses: bool) -> Scene {
     let scene = Scene::new(1);
     let shard = scene.shard(0);
     scene.stream.retain(DAY, refuses);
@@ -49,6 +49,7 @@ async fn reading_continues_at_the_horizon_and_counts_one_gap() {
         scene.put(&scene.shard(0), ["new"]);
         let second = read_all(&scene).await;
         assert_eq!((scene.notes.take(), second.gaps), (vec!["new".to_owned()], 0), "{refuses}");
+        assert!(scene.gap_at().await.is_some(), "{refuses}");
     }
 }
 
@@ -63,6 +64,7 @@ async fn gap_is_counted_even_if_retention_was_raised_since() {
             pass(HOUR).await;
         }
         assert_eq!(scene.notes.take(), ["left"], "{refuses}");
+        assert!(scene.gap_at().await.is_some(), "{refuses}");
     }
 }
 
@@ -172,7 +174,9 @@ async fn on_gap_fail_names_both_ends_of_the_gap() {
             assert_eq!(scene.table.checkpoint(&shard).await.as_deref(), Some("1"));
             pass(MINUTE).await;
         }
+        assert_eq!(scene.gap_at().await, None, "the failed shard shows the gap");
         assert_eq!((read_all(&scene).await.gaps, scene.notes.all()), (1, vec!["left".to_owned()]));
+        assert!(scene.gap_at().await.is_some(), "{refuses}");
     }
 }
 
@@ -279,6 +283,7 @@ async fn bounded_read_of_expired_records_fails_or_counts_a_gap() {
         (0, 0),
         "the range was read before it expired"
     );
+    assert_eq!(scene.gap_at().await, None, "no shard was ever behind");
 }
 
 /// A stream with one hour of retention, and a three-hour run whose first batch takes two hours.
@@ -324,6 +329,7 @@ async fn reader_stalled_past_the_retention_counts_a_gap() {
         let (scene, summary) = run_stalled(refuses, raised).await;
         assert_eq!(scene.notes.all(), ["slow", "read ahead", "left"], "{refuses} {raised}");
         assert_eq!(summary.gaps, 1, "{refuses} {raised}");
+        assert!(scene.gap_at().await.is_some(), "{refuses} {raised}");
         assert_eq!(calls(&scene, "iterator"), 2, "the shard is reopened once");
     }
 }
@@ -362,6 +368,8 @@ async fn at_the_edge(each: u64, on_gap: OnGap) -> (Vec<u64>, Result<Summary, Err
         summary = broker.run(Run::lasting(2 * HOUR)) => summary,
         () = later => unreachable!("it has no end"),
     };
+    let has_passed_gap = summary.as_ref().is_ok_and(|summary| summary.gaps > 0);
+    assert_eq!(scene.gap_at().await.is_some(), has_passed_gap);
     (scene.notes.all().iter().map(|text| text.parse().unwrap()).collect(), summary)
 }
 
@@ -401,4 +409,24 @@ async fn expired_iterator_in_a_quiet_shard_is_no_gap() {
     let (summary, ()) = tokio::join!(broker.run(Run::lasting(3 * HOUR)), later);
     assert_eq!((summary.unwrap().gaps, scene.notes.all().len()), (0, 2));
     assert_eq!(calls(&scene, "iterator"), 2);
+}
+
+/// The lease is younger than the retention, so the time at which the shard was opened does not show how far behind it is.
+#[seeded::test]
+async fn reader_that_loses_records_soon_after_starting_at_the_horizon_stores_the_gap() {
+    let scene = Scene::new(1);
+    let shard = scene.shard(0);
+    scene.stream.retain(DAY, false);
+    scene.stream.look_through(MINUTE);
+    for n in 0..20 {
+        scene.put(&shard, [n]);
+        pass(MINUTE).await;
+    }
+    pass(DAY - 21 * MINUTE).await;
+
+    let subscription = Subscription::new(name()).start_at(Position::TrimHorizon).batch_size(1);
+    let broker = scene.broker().subscribe(subscription, scene.notes.handler_after(3 * MINUTE));
+    let summary = broker.run(Run::lasting(HOUR)).await.unwrap();
+    assert!(summary.gaps > 0 && summary.records < 20, "{summary:?}");
+    assert!(scene.gap_at().await.is_some());
 }

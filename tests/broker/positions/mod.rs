@@ -5,6 +5,7 @@ mod expired;
 mod gaps;
 mod opening;
 mod resume;
+mod stored_gaps;
 mod until;
 
 use std::time::Duration;

@@ -154,6 +154,10 @@ impl Week {
         assert!(may_have_loss || !is_reported, "a false gap: {result:?}");
         let fails = self.subscription.read.on_gap == OnGap::Fail;
         assert!(result.is_err() || !(fails && has_loss), "a run went past a gap");
+        // §gap-is-stored
+        let is_stored = self.site.context.clear_gap().await.unwrap().is_some();
+        assert!(is_stored || fails || !has_loss, "a loss was not stored");
+        assert!(may_have_loss || !is_stored, "a false gap was stored");
         self.see("continued after a loss", has_loss && !fails);
         self.see("a gap where nothing can tell", is_reported && !has_loss);
         self.see("lost after a reset to the horizon", has_loss && self.is_reset_to_horizon);

@@ -1,6 +1,7 @@
 //! Backfills of a table in memory, whose view counts each version of an item that it is given or loses.
 
 mod delivering;
+mod gaps;
 mod model;
 mod repeating;
 mod scanning;
