@@ -4,7 +4,7 @@ use leasehold_testkit::moto::Moto;
 use leasehold_testkit::proxy::{Error, Rule};
 use serde_json::json;
 
-use super::health::Probe;
+use super::health::{Probe, with_queue_of};
 use super::*;
 use crate::moto_destinations::bucket;
 use crate::processes::{LONG_MARGIN, WHOLE_BATCHES, example_binary, put};
@@ -108,6 +108,31 @@ async fn owed_records_are_shown_until_a_rust_reader_has_redriven_them() {
     probe.assert_has("cannot_see", "dynamodb:Scan").await;
     world.dynamo_proxy.clear();
     probe.assert_healthy().await;
+}
+
+#[tokio::test]
+async fn receipts_and_the_destination_are_one_problem_with_or_without_transactions() {
+    let failed = Failed::skipped().await;
+    let world = &failed.world;
+    let assert_one_problem = async |tool: Tool| {
+        let status = Probe::new(&with_queue_of(tool, 2).await, "").json().await;
+        let [problem] = &status["problems"].as_array().unwrap()[..] else { panic!("{status:#}") };
+        assert_eq!(problem["kind"], "awaits_redrive");
+        let message = problem["message"].as_str().unwrap();
+        for part in
+            ["10 records AWAIT", "2 messages AWAIT", "dead-letter queue or bucket\" in docs/"]
+        {
+            assert!(message.contains(part), "{message}");
+        }
+    };
+    assert_one_problem(failed.tool.clone()).await;
+
+    // A run without transactions replaces the entry in the stream's row.
+    handled(world).await;
+    assert!(!Tool::of(world).ok("status").await.contains("with transactions"));
+    assert_one_problem(Tool::of(world)).await;
+    let probe = Probe::new(&with_queue_of(Tool::of(world), 0).await, "");
+    probe.assert_has("awaits_redrive", "Records await a redrive, but none is left").await;
 }
 
 #[tokio::test]

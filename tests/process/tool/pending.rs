@@ -33,12 +33,13 @@ async fn a_pending_call_is_shown_but_is_no_blockage() {
     let status = tool.ok("status").await;
     let probe = Probe::new(&tool, "");
     probe.assert_has("pending", "1 shard with a PENDING call: see `leasehold inspect 0`").await;
+    probe.assert_has("pending", r#"See "A call that hangs" in docs/repairs.md"#).await;
     let line = status.lines().last().unwrap();
     assert!(line.contains(" pending ") && line.contains("no progress for "), "{status}");
 
     let json: Value = serde_json::from_str(&tool.ok("status --json").await).unwrap();
     let shard = &json["shards"][0];
-    assert_eq!((&shard["state"], &shard["blocked"]), (&json!("held"), &Value::Null));
+    assert_eq!((&shard["state"], &shard["blocked"]), (&json!("pending"), &Value::Null));
     assert_eq!(shard["pending"]["first"], sequence);
     assert_eq!(shard["pending"]["records"], 3);
 

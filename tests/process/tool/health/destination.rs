@@ -1,18 +1,18 @@
-//! What `status` sees of the on-failure destination, without transactions.
+//! What `status` sees of the on-failure destination, and what it says if a search for given-up records fails.
 
 use std::future::{pending, ready};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use axum::Router;
+use axum::extract::RawQuery;
 use axum::http::StatusCode;
 use leasehold_testkit::moto::Moto;
+use leasehold_testkit::proxy::{Error, Rule};
 use leasehold_testkit::target::Reply;
 
 use super::*;
 use crate::moto_destinations::{bucket, queue};
-
-const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:failed";
 
 /// Gives one record up to `destination`, and checks that `status` shows it until it is redriven.
 async fn shows_until_redriven(destination: &str, expected: &str) {
@@ -67,7 +67,7 @@ async fn with_queue(world: &World, routes: Router) -> Tool {
 }
 
 #[tokio::test]
-async fn queue_costs_one_call_for_all_streams_and_none_with_transactions() {
+async fn queue_costs_one_call_for_all_streams_also_with_transactions() {
     let world = world(1).await;
     world.kinesis.create_stream("clicks", 1).await;
     let calls = Arc::new(AtomicUsize::new(0));
@@ -86,8 +86,10 @@ async fn queue_costs_one_call_for_all_streams_and_none_with_transactions() {
     let text = tool.ok("status --stream orders,clicks").await;
     assert_eq!(text.matches("6 messages AWAIT A REDRIVE").count(), 2, "{text}");
     assert!(text.contains("`leasehold --stream clicks redrive`"), "{text}");
-    Probe::new(&tool.with("LEASEHOLD_TRANSACTION_TABLES", "totals"), "").assert_healthy().await;
     assert_eq!(calls.load(Ordering::SeqCst), 1);
+
+    let probe = Probe::new(&tool.with("LEASEHOLD_TRANSACTION_TABLES", "totals"), "");
+    probe.assert_has("awaits_redrive", "6 messages AWAIT A REDRIVE").await;
 }
 
 #[tokio::test]
@@ -125,4 +127,79 @@ async fn topic_and_unknown_destination_get_a_note() {
 
     let Probe { tool, line } = Probe::of_function(&world, json!({})).await;
     assert_eq!(tool.run(&line, 0).await[1], "");
+}
+
+/// Asserts that the probe passes, with a note that it may miss records for a reason that has `part`.
+async fn assert_only_notes(tool: &Tool, part: &str) {
+    let [text, notes] = tool.run("status --exit-code", 0).await;
+    let is_it = |line: &str| {
+        line.starts_with("note: status may miss records that await a redrive")
+            && line.contains(part)
+    };
+    assert!(notes.lines().any(is_it) && !text.contains("Cannot see"), "{text}{notes}");
+    Probe::new(tool, "").assert_healthy().await;
+}
+
+#[tokio::test]
+async fn denied_count_is_only_a_note_with_transactions() {
+    let world = world(1).await;
+    let denied = async || (StatusCode::FORBIDDEN, r#"{"__type": "AccessDeniedException"}"#);
+    let tool = with_queue(&world, Router::new().fallback(denied)).await;
+    let tool = tool.with("LEASEHOLD_TRANSACTION_TABLES", "totals");
+    assert_only_notes(&tool, "sqs:GetQueueAttributes").await;
+}
+
+#[tokio::test]
+async fn denied_scan_is_only_a_note_without_transactions() {
+    let world = world(1).await;
+    handled(&world).await;
+    world.dynamo_proxy.rule(Rule::on("Scan").answer(Error::denied_dynamo("dynamodb:Scan")));
+    assert_only_notes(&Tool::of(&world), "dynamodb:Scan").await;
+
+    let tool = with_queue_of(Tool::of(&world), 1).await;
+    assert_eq!(kinds(&Probe::new(&tool, "").json().await), ["awaits_redrive"]);
+}
+
+#[tokio::test]
+async fn search_that_was_cut_short_is_only_a_note() {
+    let world = world(1).await;
+    handled(&world).await;
+    // The SDK stops at a key that repeats.
+    let pages = AtomicUsize::new(0);
+    let endless = move |reply: &mut Value| {
+        let key = format!("page {}", pages.fetch_add(1, Ordering::SeqCst));
+        reply["LastEvaluatedKey"] = json!({ "lease_key": { "S": key } });
+    };
+    world.dynamo_proxy.rule(Rule::on("Scan").change_reply(endless));
+
+    let plain = Tool::of(&world);
+    for tool in [plain.clone().with("LEASEHOLD_TRANSACTION_TABLES", "totals"), plain] {
+        assert_only_notes(&tool, "too large to search all of it; `leasehold clean` may help").await;
+    }
+}
+
+#[tokio::test]
+async fn bucket_is_listed_past_empty_pages() {
+    let world = world(1).await;
+    handled(&world).await;
+    let listing = async |RawQuery(query): RawQuery| {
+        let query = query.unwrap_or_default();
+        let token = query.split('&').find_map(|it| it.strip_prefix("continuation-token="));
+        let more = |token| {
+            format!(
+                "<IsTruncated>true</IsTruncated><NextContinuationToken>{token}</NextContinuationToken>"
+            )
+        };
+        let page = match token {
+            None => more("second"),
+            Some("second") => more("third"),
+            Some(_) => "<IsTruncated>false</IsTruncated><Contents><Key>a</Key></Contents>".into(),
+        };
+        format!("<ListBucketResult>{page}</ListBucketResult>")
+    };
+    let tool = Tool::of(&world)
+        .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed")
+        .with(BUCKET_OWNER, ACCOUNT)
+        .with("AWS_ENDPOINT_URL_S3", serve(Router::new().fallback(listing)).await);
+    Probe::new(&tool, "").assert_has("awaits_redrive", "1 object AWAITS A REDRIVE").await;
 }

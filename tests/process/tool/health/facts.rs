@@ -95,12 +95,14 @@ async fn filters_verdicts_are_those_of_the_last_lease() {
     let probe = Probe::of(&world);
     let tally = probe.shows("filter", "the filter matched 1 of 3 records in ").await;
     assert_eq!((&tally["matched"], &tally["dropped"]), (&json!(1), &json!(2)));
+    assert!(!probe.text().await.contains("pause"));
 
     begin_run(&function, "next");
     holds(&world, "next", 1).await;
     assert!(!is_set(&probe.json().await, "filter"), "that was an earlier owner's");
     processes::put(&world, br#"{"kind": "view"}"#).await;
     probe.shows("filter", "the filter matched 0 of 1 record in ").await;
+    probe.shows("filter", "if it is wrong, pause before you correct it").await;
 }
 
 #[tokio::test]

@@ -90,5 +90,5 @@ async fn repeated_crashes_are_a_problem_until_the_records_are_skipped() {
     let directory = tempfile::tempdir().unwrap();
     let skipped = directory.path().join("skipped");
     probe.tool.ok(&format!("skip 0 --yes --output {}", skipped.display())).await;
-    probe.assert_healthy().await;
+    assert_eq!(kinds(&probe.json().await), ["awaits_redrive"], "only the skipped file is left");
 }

@@ -2,9 +2,11 @@
 //!
 //! The streams were opened hours ago, and those of Kinesis last written then, so that a lag from a wrong time would exceed the default limit.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use leasehold_testkit::proxy::Rule;
+use leasehold_testkit::proxy::{Error, Rule};
 use leasehold_testkit::streams::{Options, Streams};
 use leasehold_testkit::target::Reply;
 
@@ -95,6 +97,34 @@ async fn short_runs_that_stop_when_caught_up_or_at_their_deadline() {
         plain.invoke(Invocation::default().within(secs(12))).await.unwrap();
     };
     Probe::of(&world).stays_healthy_through(events).await;
+}
+
+#[tokio::test]
+async fn short_failures_of_the_handler_and_of_reads() {
+    let world = quiet_world(1).await;
+    let is_down = Arc::new(AtomicBool::new(true));
+    let seen = is_down.clone();
+    let target = Target::start(move |_| match seen.load(Ordering::SeqCst) {
+        true => Reply::function_error("OperationalError", "the database is failing over"),
+        false => Reply::ok(Value::Null),
+    })
+    .await;
+    let function = reader_of(&world, &target).spawn().await;
+    let probe = Probe::of(&world);
+    let events = async {
+        begin_run(&function, "run");
+        let records = Producer::new(world.kinesis.client(), STREAM).put(1).await;
+        probe.until("blockage", |it| it["shards"][0]["blocked"].is_object()).await;
+        is_down.store(false, Ordering::SeqCst);
+        checkpointed(&world, &records).await;
+
+        let rule =
+            world.kinesis_proxy.rule(Rule::on("GetRecords").answer(Error::internal_kinesis()));
+        probe.until("failing reads", |it| it["shards"][0]["failing_reads"].is_object()).await;
+        rule.remove();
+        probe.until("a read that succeeds", |it| it["shards"][0]["failing_reads"].is_null()).await;
+    };
+    probe.stays_healthy_through(events).await;
 }
 
 #[tokio::test]

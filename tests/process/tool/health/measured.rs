@@ -1,8 +1,7 @@
-//! What the owner's notes add to a row, and how long `status` takes. `--nocapture` prints the figures.
+//! What the owner's notes add to a row. `--nocapture` prints the figures.
 
 use aws_sdk_dynamodb::types::AttributeValue::{M, S};
 use leasehold_testkit::dynamo::Row;
-use tokio::time::Instant;
 
 use super::*;
 use crate::processes::{self, checkpointed};
@@ -41,27 +40,4 @@ async fn ordinary_row_costs_one_write_unit() {
     let (plain, filtered) = tokio::join!(held_row_size(&[]), held_row_size(&filter));
     println!("a held row has {plain} bytes, and {filtered} with a filter");
     assert!(plain.max(filtered) < WRITE_UNIT, "{plain} {filtered}");
-}
-
-#[tokio::test]
-#[ignore = "a measurement: see docs/internals/measurements.md"]
-async fn time_of_status() {
-    for shards in [1, 500] {
-        let world = world(shards).await;
-        edit_row(&world, STREAM, [("opened_at", hours_ago(0))]).await;
-        for shard in world.kinesis.shard_ids(STREAM).await {
-            let position = [("checkpoint", S("4".repeat(56))), ("checkpoint_at", hours_ago(0))];
-            edit_row(&world, &row_key(&shard), position).await;
-        }
-
-        let probe = Probe::of(&world);
-        let mut times = Vec::new();
-        for _ in 0..11 {
-            let began = Instant::now();
-            assert!(probe.text().await.contains(&format!("{shards} free")));
-            times.push(began.elapsed());
-        }
-        times.sort();
-        println!("{shards} shards: at least {:?}, median {:?}", times[0], times[times.len() / 2]);
-    }
 }

@@ -1,12 +1,14 @@
 //! `status` as a probe: its problems, its exit code, and the facts that owners store.
 //!
 //! The kinds that need much preparation are checked where that is done, with [`Probe`]: `backfill`, `incomplete_view`,
-//! `other_function`, `blocked`, `pending`, and `awaits_redrive` with receipts.
+//! `other_function`, `pending`, and `awaits_redrive` with receipts.
 
 mod destination;
 mod facts;
 mod failing_runs;
+mod gaps;
 mod healthy;
+mod lasting;
 mod measured;
 mod problems;
 
@@ -23,6 +25,8 @@ use super::*;
 use crate::processes::{binary, holders, now_ms, secs};
 
 const HOUR_MS: i64 = 3_600_000;
+
+const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:failed";
 
 /// `status` with some options.
 pub(super) struct Probe {
@@ -52,7 +56,7 @@ impl Probe {
     }
 
     /// Asserts that the exit code agrees with the problems.
-    async fn json(&self) -> Value {
+    pub(super) async fn json(&self) -> Value {
         let command = self.tool.command(&format!("{} --json --exit-code", self.line));
         let output = wait::output(command).await;
         let status: Value = serde_json::from_slice(&output.stdout)
@@ -139,7 +143,23 @@ async fn holds(world: &World, id: &str, shards: usize) {
 }
 
 fn hours_ago(hours: i64) -> AttributeValue {
-    N((now_ms() - hours * HOUR_MS).to_string())
+    seconds_ago(hours * 3_600)
+}
+
+fn seconds_ago(seconds: i64) -> AttributeValue {
+    N((now_ms() - seconds * 1_000).to_string())
+}
+
+/// Gives the tool a queue with so many `messages` as its destination.
+pub(super) async fn with_queue_of(tool: Tool, messages: usize) -> Tool {
+    let attributes = json!({
+        "ApproximateNumberOfMessages": messages.to_string(),
+        "ApproximateNumberOfMessagesNotVisible": "0",
+        "ApproximateNumberOfMessagesDelayed": "0",
+    });
+    let reply = json!({ "Attributes": attributes }).to_string();
+    let routes = axum::Router::new().fallback(move || std::future::ready(reply.clone()));
+    tool.with("LEASEHOLD_ON_FAILURE", QUEUE).with("AWS_ENDPOINT_URL_SQS", serve(routes).await)
 }
 
 /// Sets attributes of a row that no run holds.

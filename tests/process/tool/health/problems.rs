@@ -16,7 +16,25 @@ async fn unread_stream_is_a_problem_until_a_run_reads_it() {
     probe.assert_healthy().await;
 
     let mistyped = Probe::new(&probe.tool, "--namespace lvie");
-    mistyped.assert_has("never_read", "`leasehold --namespace lvie check`").await;
+    mistyped.assert_has("never_read", "Check both names").await;
+}
+
+#[tokio::test]
+async fn advice_without_a_run_names_the_schedule_the_concurrency_and_the_role() {
+    let advice = "Check the schedule, the concurrency and the role: see \"Runs fail or do not start\" in docs/operations.md";
+    let world = world(1).await;
+    let probe = Probe::of(&world);
+    probe.assert_has("never_read", advice).await;
+    edit_row(&world, STREAM, [("opened_at", hours_ago(2))]).await;
+    probe.assert_has("lag", advice).await;
+}
+
+#[tokio::test]
+async fn advice_has_the_options_that_were_typed() {
+    let world = world(1).await;
+    let probe = Probe::new(&Tool::of(&world), "--namespace blue");
+    probe.tool.ok("pause --namespace blue").await;
+    probe.assert_has("paused", "`leasehold --namespace blue resume`").await;
 }
 
 #[tokio::test]
@@ -51,6 +69,7 @@ async fn refused_settings_are_a_problem_until_corrected() {
         (json!({ "LEASEHOLD_HANDLER": "lambda:handler" }), "TARGET_TIMEOUT_MS is missing"),
     ] {
         let probe = Probe::of_function(&world, variables).await;
+        probe.assert_has("settings", "The SETTINGS are wrong").await;
         probe.assert_has("settings", "every run fails with this release").await;
         probe.assert_has("settings", part).await;
     }
@@ -109,7 +128,9 @@ async fn options_are_checked_and_help_names_what_is_not_seen() {
         assert!(error.contains(part), "{error}");
     }
     let help = tool.ok("status --help").await;
-    for part in ["--exit-code", "[default: 15m]", "topic", "discarded", "drops everything"] {
+    for part in
+        ["--exit-code", "5m, plus the batching window", "topic", "discarded", "drops everything"]
+    {
         assert!(help.contains(part), "{part}: {help}");
     }
     assert!(tool.ok("--help").await.contains("6 a problem was found"));
@@ -132,6 +153,49 @@ async fn lag_is_a_problem_until_a_run_catches_up() {
 
     probe.assert_has("lag", "1 shard BEHIND by 2h0").await;
     Probe::new(&probe.tool, "--max-lag 26h").assert_healthy().await;
+    handled(&world).await;
+    probe.assert_healthy().await;
+}
+
+#[tokio::test]
+async fn default_limit_of_the_lag_is_five_minutes_plus_the_batching_window() {
+    let world = world(1).await;
+    let sequences = put(&world, 2).await;
+    handled(&world).await;
+    stopped(&world, SHARD, &sequences[0], 0).await;
+
+    let plain = Probe::of(&world);
+    let window = json!({ "LEASEHOLD_MAXIMUM_BATCHING_WINDOW_IN_SECONDS": "300" });
+    let batching = Probe::of_function(&world, window).await;
+    let strict = Probe::new(&batching.tool, "--function reader --max-lag 5m");
+    for (probe, seconds, expected) in [
+        (&plain, 240, &[][..]),
+        (&plain, 302, &["lag"]),
+        (&batching, 540, &[]),
+        (&batching, 602, &["lag"]),
+        (&strict, 302, &["lag"]),
+    ] {
+        edit_row(&world, &row_key(SHARD), [("checkpoint_at", seconds_ago(seconds))]).await;
+        assert_eq!(kinds(&probe.json().await), expected, "{} after {seconds} s", probe.line);
+    }
+}
+
+#[tokio::test]
+async fn shard_is_unread_once_the_lease_of_its_dead_first_owner_expires() {
+    let world = world(1).await;
+    edit_row(&world, STREAM, [("opened_at", hours_ago(2))]).await;
+    // This is all that an acquisition writes.
+    let lease = [
+        ("lease_owner", S("dead".into())),
+        ("lease_counter", N("1".into())),
+        ("lease_expiry", hours_ago(-1)),
+    ];
+    edit_row(&world, &row_key(SHARD), lease).await;
+    let probe = Probe::of(&world);
+    probe.assert_healthy().await;
+
+    edit_row(&world, &row_key(SHARD), [("lease_expiry", hours_ago(1))]).await;
+    probe.assert_has("lag", "1 shard BEHIND by 2h0").await;
     handled(&world).await;
     probe.assert_healthy().await;
 }
@@ -175,7 +239,7 @@ async fn children_are_behind_only_once_their_unfinished_parent_has_left() {
     probe.assert_has("lag", "2 shards BEHIND by 1d01h").await;
     assert_eq!(probe.json().await["shards"][0]["lag_ms"], Value::Null);
     handled(&world).await;
-    probe.assert_healthy().await;
+    assert_eq!(kinds(&probe.json().await), ["gap"], "the parent's last record has expired");
 }
 
 #[tokio::test]

@@ -58,7 +58,7 @@ async fn one_scan_finds_the_owed_records_of_all_streams() {
 
         let statuses = Watch::start(&contexts, None).await.unwrap().statuses().await;
         let owed = |index: usize| statuses[index].owed.as_ref().map(|owed| owed.records);
-        assert_eq!([0, 1, others].map(owed), [None, Some(0), Some(3)]);
+        assert_eq!([0, 1, others].map(owed), [Some(0), Some(0), Some(3)]);
         assert_eq!(table.take().scans, 1);
     }
 }
