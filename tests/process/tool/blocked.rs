@@ -74,8 +74,8 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
         };
         until("a blocked shard", is_blocked).await;
         let probe = Probe::new(&tool, "");
-        probe.assert_has("blocked", "1 shard BLOCKED: see `leasehold inspect 0`").await;
         let status = shown("status", 0).await;
+        assert!(status.contains("1 shard BLOCKED: see `leasehold inspect 0`"), "{status}");
         assert!(status.contains("Shard 0: JSONDecodeError: Expecting value\n"), "{status}");
         assert_eq!(status.matches("JSONDecodeError").count(), 1, "{status}");
         assert!(!status.contains("consumed"), "{status}");

@@ -22,12 +22,11 @@ async fn marks_of_100_batches_take_one_read_and_only_a_file_writes_them() {
 
         let rows = incident.world.dynamo.rows(TABLE).await;
         let marked = rows.values().filter(|row| row.contains_key("marked")).count() as u64;
-        // Before each batch, the redrive reads the backfill's row.
-        let single_reads_per_batch = proxy.count("GetItem") / BATCHES;
-        [reads.hits(), single_reads_per_batch, marked]
+        [reads.hits(), marked, proxy.counts().values().sum::<u64>() / BATCHES]
     };
+    // The reads of marks, the rows with marks, and all calls for each batch.
     assert_eq!(
         [redrive(BUCKET).await, redrive(UNPARK).await, redrive(FILE).await],
-        [[1, 1, 0], [1, 1, 0], [1, 1, BATCHES]]
+        [[1, 0, 0], [1, 0, 0], [1, BATCHES, 1]]
     );
 }

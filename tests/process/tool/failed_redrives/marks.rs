@@ -75,7 +75,7 @@ async fn program_is_not_repeated_under_another_spelling() {
     incident.run(advised(&refusal, PASS_OVER), 0).await;
     let mut handled = Handler::default();
     for event in incident.read("events").lines() {
-        handled.call(&serde_json::from_str(event).unwrap());
+        let _reply = handled.call(&serde_json::from_str(event).unwrap());
     }
     assert_eq!(handled.applied, [1, 2, 3, 4]);
 }
