@@ -1,4 +1,7 @@
-"""The emulator reports a function's failures as Lambda does, because the reader acts on their types."""
+"""The emulator reports a function's failures as Lambda does, because the reader acts on their types.
+
+It also gives each function the variables that keep the function's requests on this machine.
+"""
 
 import json
 import os
@@ -63,7 +66,8 @@ class FunctionErrors(unittest.TestCase):
         )
         for run in "reject", "throw":
             self.assertEqual(self.error("node", run), ("LeaseholdThrottled", "slow down"))
-        self.assertEqual(self.error("node", "object"), ("object", "not an Error"))
+        # Node's runtime client ignores the fields of a value that is not an Error.
+        self.assertEqual(self.error("node", "object"), ("object", "[object Object]"))
 
     def test_an_exit_is_an_exit_error(self):
         self.assertEqual(self.error("python", "os._exit(1)")[0], "Runtime.ExitError")
@@ -76,3 +80,9 @@ class FunctionErrors(unittest.TestCase):
         reply = self.functions.invoke(FunctionName="python", Payload=json.dumps({"run": "'x' * 6_000_000"}))
         self.assertEqual(len(json.load(reply["Payload"])), 6_000_000)
         self.assertEqual(self.error("python", "'x' * 7_000_000")[0], "Function.ResponseSizeTooLarge")
+
+    def test_a_function_gets_the_endpoint_and_the_refusing_proxy(self) -> None:
+        reply = self.functions.invoke(FunctionName="python", Payload=json.dumps({"run": "dict(os.environ)"}))
+        variables = json.load(reply["Payload"])
+        for name in "AWS_ENDPOINT_URL", "AWS_EC2_METADATA_DISABLED", "AWS_CONFIG_FILE", "http_proxy", "https_proxy":
+            self.assertEqual(variables.get(name), self.emulator.environment[name], name)

@@ -9,7 +9,7 @@ import socket
 import sys
 import threading
 
-from .. import EmulatorError
+from .. import LOOPBACK, EmulatorError
 
 OPEN_FILES = 4096
 
@@ -35,6 +35,8 @@ def main(descriptor: int, logs: str) -> None:
         EMULATOR_LOGS=logs,
         # At its start, MiniStack would remove its containers from the user's Docker.
         DOCKER_HOST=f"unix://{os.getcwd()}/no-docker.sock",
+        # Some services, such as load balancers, open ports of their own, by default on every interface.
+        BIND_HOST=LOOPBACK,
         # These two would listen on every interface.
         SFTP_ENABLED="0",
         IOT_MTLS_ENABLED="0",

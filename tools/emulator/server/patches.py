@@ -6,7 +6,7 @@ import os
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
 from typing import IO, Any
@@ -15,7 +15,6 @@ from ministack.core import iam_evaluator, lambda_runtime, responses
 from ministack.services import cloudwatch_logs, dynamodb_streams, eventbridge, iam, kinesis, lambda_svc, scheduler, sts
 from ministack.services.cloudformation import engine, provisioners
 
-from .. import EmulatorError
 from ..journal import Journal
 from .patching import Function, Patch
 
@@ -57,10 +56,10 @@ def inert_metric_math(original: Function, name: str, properties: Json) -> Any:
     return original(name, properties | inert if properties.get("Metrics") else properties)
 
 
-@patch("services.cloudformation.provisioners:_check_nested_stack_capabilities", "1b0566cd9f40")
-def nested_transforms(original: Function, parent: str, template: Json) -> None:
+@patch("services.cloudformation.provisioners:_check_nested_stack_capabilities", "c1d289970d32")
+def nested_transforms(original: Function, parent: str, template: Json, *rest: Any) -> None:
     """MiniStack does not apply SAM's transform to a nested stack, which is how the CDK library deploys the template."""
-    original(parent, template)
+    original(parent, template, *rest)
     transformed = dict(engine._apply_transforms(template))
     template.clear()
     template.update(transformed)
@@ -86,7 +85,7 @@ def stream_consumers(original: Function, *arguments: Any, **named: Any) -> Any:
 # IAM
 
 
-@patch("core.iam_actions:extract_resource_arn", "82f51700695c")
+@patch("core.iam_actions:extract_resource_arn", "907f2fdf7d64")
 def streams_as_resources(
     original: Function, service: str, method: str, path: str, headers: Json, body: bytes, *rest: Any
 ) -> Any:
@@ -101,19 +100,10 @@ def streams_as_resources(
     return original(service, method, path, headers, body, *rest)
 
 
-@patch("core.iam_actions:dynamodb_service_context", "0f0021bdc8a3")
-def leading_keys(original: Function, body: bytes) -> Any:
-    """MiniStack does not set dynamodb:LeadingKeys, so the role's condition on lease rows would allow any row."""
-
-    def lease_keys(node: Any) -> Iterator[str]:
-        if isinstance(node, dict) and "S" in node.get("lease_key", ()):
-            yield node["lease_key"]["S"]
-        elif isinstance(node, dict | list):
-            for child in node.values() if isinstance(node, dict) else node:
-                yield from lease_keys(child)
-
-    keys = list(lease_keys(json.loads(body or b"{}")))
-    return original(body) | ({"dynamodb:LeadingKeys": keys} if keys else {})
+@patch("core.iam_evaluator:pin_request_origin", "de819c1bd9ac")
+def requests_count_as_tls(original: Function, source_ip: str, _: bool) -> None:
+    """The emulator serves plain HTTP where AWS has TLS, and the policy of SAM's bucket denies requests without TLS."""
+    original(source_ip, True)
 
 
 @functools.cache
@@ -121,7 +111,7 @@ def record_call(role: str, action: str, resource: str, is_allowed: bool) -> None
     JOURNAL.record("allowed" if is_allowed else "denied", role=role, action=action, resource=resource)
 
 
-@patch("core.iam_evaluator:enforce", "cf64b1ee5b09")
+@patch("core.iam_evaluator:enforce", "c2d86da4a5c7")
 def record_decisions(
     original: Function, key: str, action: str, service: str, region: str, resource_arn: str = "*", **named: Any
 ) -> Any:
@@ -134,7 +124,7 @@ def record_decisions(
     return denial
 
 
-@patch("services.eventbridge:_invoke_target", "550e304af080")
+@patch("services.eventbridge:_invoke_target", "289ff350a67c")
 def schedule_role(original: Function, target: Json, event: Json, rule: Json, *rest: Any, **named: Any) -> None:
     """MiniStack lets a schedule invoke a function whatever the schedule's role allows."""
     if event.get("Source") == "aws.scheduler" and ":lambda:" in target["Arn"]:
@@ -156,15 +146,6 @@ def schedule_role(original: Function, target: Json, event: Json, rule: Json, *re
 # Schedules and invocations
 
 
-@patch("services.scheduler:_tick_schedules", "0ece514e9120")
-def immediate_first_tick(original: Function) -> None:
-    """MiniStack waits one interval before a rate schedule's first tick. EventBridge Scheduler starts at once."""
-    for key, schedule in list(scheduler._schedules._data.items()):
-        if schedule["ScheduleExpression"].startswith("rate("):
-            scheduler._schedule_last_fired.setdefault(key, 0)
-    original()
-
-
 @patch("services.scheduler:_ticker_loop", "51e1b1334023")
 def punctual_ticks(original: Function) -> None:
     """MiniStack looks for due schedules only every 10 s, which delays each step that waits for a tick."""
@@ -172,14 +153,13 @@ def punctual_ticks(original: Function) -> None:
     original()
 
 
-@patch("services.eventbridge:_dispatch_to_lambda", "1f95adbaed3a")
-def asynchronous_targets(_: Function, arn: str, payload: str) -> None:
-    """MiniStack's schedules and rules bypass the function's retry settings and failure destination."""
-    function, configuration, name = lambda_svc._get_func_record_for_ref(arn)
+@patch("services.eventbridge:_dispatch_to_lambda", "2d8b5f7d9f3a")
+def record_invocations(original: Function, arn: str, payload: str) -> None:
+    """The tests need a record of the events with which schedules and rules have invoked a function."""
+    function, _, name = lambda_svc._get_func_record_for_ref(arn)
     if function:
-        event = json.loads(payload)
-        JOURNAL.record("invoked", function=name, event=event)
-        lambda_svc.invoke_async_with_retry(function | {"config": dict(configuration)}, event)
+        JOURNAL.record("invoked", function=name, event=json.loads(payload))
+    original(arn, payload)
 
 
 @patch("services.lambda_svc:_route_async_failure", "c023331e333f")
@@ -214,53 +194,18 @@ def updates_spare_invocations(original: Function, workers: list[Any]) -> None:
     original([worker for worker in workers if worker not in spared])
 
 
-# Function errors
+# Functions
 
-# A worker reports an error as one string, so this separates its type from its message.
-AFTER_TYPE = "\x1f"
-# For each runtime, the parts of its worker's script that report a handler's error, and their replacements.
-TYPED_ERRORS = {
-    "python": {'"error": str(e), "trace"': r'"error": type(e).__name__ + "\x1f" + str(e), "trace"'},
-    "nodejs": {
-        "error: String(err.message || err), trace: err.stack": (
-            r'error: (err.stack ? err.name : typeof err) + "\x1f" + (err.message || err), trace: err.stack'
-        ),
-        "error: e.message, trace: e.stack\n      })": (
-            r'error: (e.stack ? e.name : typeof e) + "\x1f" + (e.message || e), trace: e.stack})'
-        ),
-    },
-}
 REPLY_LIMIT = 6 * 1024 * 1024 + 100
 
 
-@patch("core.lambda_runtime:_detect_runtime_binary", "222e200df2c0")
-def workers_report_error_types(original: Function, runtime: str) -> tuple[str, str]:
-    """MiniStack's workers for Python and Node report only the message of a handler's error."""
-    binary, script = original(runtime)
-    for old, new in TYPED_ERRORS.get(runtime.rstrip("0123456789.x"), {}).items():
-        # The digest does not cover the scripts.
-        if script.count(old) != 1:
-            raise EmulatorError(f"the patch workers_report_error_types is outdated: {runtime}'s script has changed")
-        script = script.replace(old, new)
-    return binary, script
+@patch("core.lambda_runtime:host_process_env", "0ba2201fe2d7")
+def confined_functions(original: Function) -> Any:
+    """MiniStack hides the server's variables from functions, which would then lack the refusing proxy."""
+    return dict(os.environ) | original()
 
 
-@patch("services.lambda_svc:_execute_function_warm", "62b9218bef5b")
-def error_types(original: Function, function: Json, event: Json, request: str) -> Any:
-    """MiniStack reports a handler's error and a process's exit alike, as Runtime.HandlerError."""
-    result = original(function, event, request)
-    if not result.get("error") or result["body"].get("errorType") != "Runtime.HandlerError":
-        return result
-    error_type, has_type, message = result["body"]["errorMessage"].partition(AFTER_TYPE)
-    if has_type:
-        return result | {"body": {"errorType": error_type, "errorMessage": message}}
-    if result["body"]["errorMessage"] == "Worker process died":
-        message = f"RequestId: {request} Error: Runtime exited without providing a reason"
-        return result | {"body": {"errorType": "Runtime.ExitError", "errorMessage": message}}
-    return result
-
-
-@patch("services.lambda_svc:_execute_function_dispatch", "f62cd259213e")
+@patch("services.lambda_svc:_execute_function_dispatch", "e3ecdc072bef")
 def reply_limit(original: Function, *arguments: Any) -> Any:
     """MiniStack passes on a reply of any size."""
     result = original(*arguments)
@@ -303,7 +248,7 @@ def live_logs(_: Function, worker: Any, output: IO[bytes], queue: object) -> Non
             cloudwatch_logs._put_log_events(stream | {"logEvents": [{"message": message}]})
 
 
-@patch("services.lambda_svc:_emit_lambda_logs", "111efbf06968")
+@patch("services.lambda_svc:_emit_lambda_logs", "2382b4a92b00")
 def log_files(original: Function, function: Json, request: str, text: str, *rest: Any, **named: Any) -> None:
     """MiniStack keeps logs in memory, where a failed test loses them and `tail -f` cannot follow them."""
     if text:
@@ -314,7 +259,7 @@ def log_files(original: Function, function: Json, request: str, text: str, *rest
 # DynamoDB Streams
 
 
-@patch("services.dynamodb_streams:_describe_stream", "8971045db313")
+@patch("services.dynamodb_streams:_describe_stream", "c86090092ee5")
 def stream_creation_time(original: Function, request: Json) -> Any:
     """MiniStack gives each stream its table's creation time, by which `reset` cannot recognise a replaced stream."""
     status, headers, body = original(request)
