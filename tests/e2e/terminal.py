@@ -40,6 +40,7 @@ class Terminal:
         printed = self.run(step.command)
         if not step.is_shown_in(printed):
             raise mismatch(step, printed)
+        return printed
 
     def repeat(self, step):
         """Repeats a command that only reads, until it prints what the page shows."""
@@ -48,6 +49,7 @@ class Terminal:
             if time.monotonic() > deadline:
                 raise mismatch(step, printed)
             time.sleep(REPEAT_SECONDS)
+        return printed
 
     def start(self, step, lifetime):
         """Starts a command that runs until `lifetime` ends. Returns its output once that has the page's lines."""

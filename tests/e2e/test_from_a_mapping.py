@@ -36,11 +36,15 @@ class FromAMapping(Scenario):
             patterns = ", ".join(emulator.run(query.replace("UUID", uuid)).splitlines())
             file.write_text(f"{printed}Filter: '{{\"$or\": [{patterns}]}}'\n")
             emulator.run(prepare)
-            self.assertNotIn("warning", emulator.run(check))
+            # The mapping is still live, as the guide intends. That is the only warning.
+            [warning] = (line for line in emulator.run(check).splitlines() if "warning" in line)
+            self.assertRegex(warning, f"mapping {uuid} .+TWICE.+migration")
+            self.assertRegex(emulator.run(f"{check} --strict || echo exit $?"), "\\nexit 6\\n$")
 
             emulator.step("disable the mapping, and put records that nobody reads")
             emulator.client("lambda").update_event_source_mapping(UUID=uuid, Enabled=False)
             emulator.wait_for("the mapping to stop", lambda: "Disabled" in emulator.run(state.replace("UUID", uuid)))
+            self.assertNotIn("warning", emulator.run(check))
             start = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() - 6 * 60))
             buy, view, sell = (json.dumps({"type": kind}) for kind in ("buy", "view", "sell"))
             for data in buy, view, sell:

@@ -89,6 +89,8 @@ class Emulator:
         self.environment: dict[str, str] = {}
         # The first line of each request that was meant for another host.
         self.refused: list[str] = []
+        # Actions that a test makes a role deny on purpose, such as `kinesis:GetRecords`.
+        self.expected_denials: set[str] = set()
         self._name = name
         self._step = ""
         self._started_at = time.monotonic()
@@ -201,7 +203,7 @@ class Emulator:
         """Fails if the emulator has ended, a role has denied a call, or a client has tried to leave the machine."""
         if self._server.process.poll() is not None:
             raise failure_of(self._server)
-        if denied := self.journal.entries("denied"):
+        if denied := [call for call in self.journal.entries("denied") if call["action"] not in self.expected_denials]:
             calls = (f"the role {call['role']} denied {call['action']} on {call['resource']}" for call in denied)
             raise EmulatorError("\n".join(calls))
         if self.refused:
