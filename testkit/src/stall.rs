@@ -71,15 +71,10 @@ impl StallingRelay {
         self.reach("a stalled connection", |state| *state == State::Stalled).await;
     }
 
-    /// Reads from the stalled connection again.
-    pub fn resume(&self) {
-        self.state.send_replace(State::Resumed);
-    }
-
-    /// Resumes, and waits until the stalled connection has ended. Returns how many bytes it has delivered since
+    /// Reads from the stalled connection again, until it ends. Returns how many bytes it has delivered since
     /// [`Self::stall_next`].
     pub async fn drain(&self) -> usize {
-        self.resume();
+        self.state.send_replace(State::Resumed);
         let has_ended = |state: &State| matches!(state, State::Ended(_));
         match self.reach("the stalled connection's end", has_ended).await {
             State::Ended(bytes) => bytes,

@@ -600,3 +600,20 @@ async fn broker_refuses_a_target_without_its_timeout() {
     assert!(error.contains("LambdaTargetOptions::timeout: give the function's"), "{error}");
     run(Some(Duration::from_secs(3))).await.unwrap();
 }
+
+/// No call is made, because this crate's client would follow the proxies of the test's environment.
+#[test]
+fn only_the_sdks_default_http_client_is_replaced() {
+    let http_client_of = |config: aws_sdk_lambda::config::Builder| {
+        let client = Client::from_conf(config.build());
+        let target = LambdaTarget::new(&client, "orders", LambdaTargetOptions::default());
+        format!("{:?}", target.client.config().http_client())
+    };
+    let config = aws_sdk_lambda::Config::builder()
+        .behavior_version(aws_sdk_lambda::config::BehaviorVersion::latest())
+        .endpoint_url("http://127.0.0.1:9");
+    assert!(http_client_of(config.clone()).contains("PooledClient"));
+
+    let own = aws_smithy_mocks::create_mock_http_client();
+    assert_eq!(http_client_of(config.http_client(own.clone())), format!("{:?}", Some(own)));
+}

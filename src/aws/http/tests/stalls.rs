@@ -9,7 +9,7 @@ use leasehold_testkit::wait::within;
 
 use super::*;
 use crate::handler::testing::{batch, plain};
-use crate::handler::{Batch, FailureKind, Handler, LambdaTarget, LambdaTargetOptions};
+use crate::handler::{Batch, FailureKind, Handled, Handler, LambdaTarget, LambdaTargetOptions};
 use crate::record::Record;
 
 /// The size of a batch's data, which makes a request of about 10 KB.
@@ -33,16 +33,21 @@ fn handler(url: &str, dialer: Dialer) -> LambdaTarget {
     LambdaTarget::new(&client, "orders", LambdaTargetOptions::default())
 }
 
+async fn assert_succeeds(handler: &LambdaTarget, batch: Batch) {
+    let handled = within("a call's end", handler.handle(batch)).await;
+    assert!(matches!(handled, Ok(Handled::All)), "{handled:?}");
+}
+
 /// Makes one call to open a connection, and then one that stalls.
 async fn assert_is_discarded(handler: LambdaTarget, relay: &StallingRelay, case: &str) {
-    handler.handle(batch([plain(1)])).await.unwrap();
+    assert_succeeds(&handler, batch([plain(1)])).await;
     relay.stall_next();
     let stalled = within(format!("the end of the call {case}"), handler.handle(ordinary_batch()));
     assert_eq!(stalled.await.unwrap_err().kind(), FailureKind::Failed, "{case}");
 
     let delivered = relay.drain().await;
     assert!(delivered < DATA, "{case}: {delivered} bytes of the stalled request have arrived");
-    handler.handle(ordinary_batch()).await.unwrap();
+    assert_succeeds(&handler, ordinary_batch()).await;
 }
 
 /// The dialers have no keep-alive, like that of an `Environment`, from which a Rust program builds its handler.
@@ -72,5 +77,5 @@ async fn stalled_request_is_discarded() {
 async fn silence_during_a_long_call_is_no_stall() {
     let target = Target::start(|_| Reply::raw("null").after(Duration::from_secs(7))).await;
     let dialer = Dialer::new(Some(KEEP_ALIVE), Matcher::builder().build_lossy(), None);
-    handler(&target.url(), dialer).handle(ordinary_batch()).await.unwrap();
+    assert_succeeds(&handler(&target.url(), dialer), ordinary_batch()).await;
 }
