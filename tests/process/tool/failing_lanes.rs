@@ -108,14 +108,15 @@ async fn failure_behind_a_slow_key_is_shown_and_skip_says_why_it_waits() {
     let site = Site::start(records, &[("LEASEHOLD_BATCH_SIZE", "1")]).await;
     let failing = &site.sequences[1_000];
     site.wait_for("lane_failure").await;
-    for state in ["held", "free"] {
+    for is_held in [true, false] {
         let status = site.tool.ok("status").await;
         assert_has(
             &status,
             &["1 shard BLOCKED", "Shard 0: KeyError: quantity", "in a faster lane"],
         );
         let status = site.status().await;
-        assert_eq!((&status["state"], &status["blocked"]), (&json!(state), &Value::Null));
+        assert_eq!((&status["state"], &status["blocked"]), (&json!("blocked"), &Value::Null));
+        assert_eq!(status["owner"].is_string(), is_held);
         assert_eq!(status["lane_failure"]["first"], **failing);
 
         let [shown, notes] = site.tool.run("inspect 0", 0).await;
@@ -126,7 +127,7 @@ async fn failure_behind_a_slow_key_is_shown_and_skip_says_why_it_waits() {
         );
         site.tool.fails("skip 0 --yes", 5, "skip must wait until the records before").await;
         assert!(notes.contains("may start again from zero"), "{notes}");
-        if state == "held" {
+        if is_held {
             final_output(&site.function).await;
         }
     }
