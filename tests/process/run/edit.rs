@@ -221,6 +221,7 @@ async fn only_the_image_of_a_tables_change_differs_after_its_edit() {
     laptop.edit_with_sed(r#"s/"S":"two"/"N":"2"/"#);
     for from in ["failed --yes", "bare --include-mapping --yes"] {
         std::fs::remove_file(laptop.path("events")).unwrap();
+        laptop.delete_marks().await;
         laptop.start(&format!("redrive --from {from} --edit --apply"), HANDLER).ends(0).await;
         assert_eq!(Value::from(laptop.delivered_entries()), expected, "{from}");
     }
@@ -229,6 +230,7 @@ async fn only_the_image_of_a_tables_change_differs_after_its_edit() {
     let handler = format!("test ! -e called && touch called && {HANDLER}");
     for from in ["failed", "bare --include-mapping --yes"] {
         std::fs::remove_file(laptop.path("events")).unwrap();
+        laptop.delete_marks().await;
         let line = format!("redrive --from {from} --apply --batch-size 1");
         let [_, error] = laptop.start(&line, &handler).ends(1).await;
         std::fs::remove_file(laptop.path("called")).unwrap();

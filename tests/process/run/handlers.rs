@@ -101,6 +101,7 @@ async fn redriven_handler_counts_days_in_utc_unless_a_zone_is_exported() {
         let mut command = laptop.tool("redrive --from failed --apply --yes --runtime --");
         command.args([&python(), &bootstrap, "app.handler"]).env_remove("TZ").envs(exported);
         Running::start(command).ends(0).await;
+        laptop.delete_marks().await;
     }
     assert_eq!(laptop.read("days"), "2026-12-01\n2026-12-02\n");
 }

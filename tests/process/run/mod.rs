@@ -123,6 +123,14 @@ impl Laptop {
         Running::start(command)
     }
 
+    /// Deletes the marks of earlier redrives, so that a test can redrive the same batch again.
+    async fn delete_marks(&self) {
+        let keys = self.world.dynamo.rows(TABLE).await.into_keys();
+        for key in keys.filter(|key| key.contains(":receipt:")) {
+            self.world.dynamo.delete_row(TABLE, &key).await;
+        }
+    }
+
     async fn checkpoint(&self) -> Option<String> {
         let row = self.world.dynamo.row(TABLE, "orders:shardId-000000000000").await?;
         processes::text(&row, "checkpoint").map(str::to_owned)
