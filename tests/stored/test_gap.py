@@ -1,4 +1,4 @@
-"""The tool shows the gap and the failing reads that runs of 0.4.0 stored, and the function continues from their rows."""
+"""The tool shows the gap and the failing reads that runs of 0.4.0 stored. The function continues from their rows."""
 
 import json
 import unittest
