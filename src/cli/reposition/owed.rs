@@ -13,13 +13,9 @@ const BATCHES_NAMED: usize = 3;
 const REDRIVE_FIRST: &str =
     "run `leasehold redrive --apply` first (with --from for a skipped file)";
 
-/// `None` without transactions.
-async fn read(context: &StreamContext, survey: &Survey) -> Option<Result<Owed, ToolError>> {
-    if !receipts::has_receipts(context, survey) {
-        return None;
-    }
+async fn read(context: &StreamContext) -> Result<Owed, ToolError> {
     let reading = Owed::read(context, ScanLimit::Whole);
-    Some(with_progress("Looking for records that await a redrive", reading).await)
+    with_progress("Looking for records that await a redrive", reading).await
 }
 
 fn unseen(error: &ToolError) -> String {
@@ -32,7 +28,13 @@ pub(in crate::cli) async fn prepare_moves(
     survey: &Survey,
     moves: &mut [Move],
 ) -> Vec<String> {
-    let Some(owed) = read(context, survey).await else { return Vec::new() };
+    let is_transactional = receipts::has_receipts(context, survey);
+    let deletes_receipts = survey.recreated.is_some() && context.stream.table().is_none();
+    // Without transactions, only a skipped file has a receipt, and a rewind does not affect it.
+    if !is_transactional && !deletes_receipts {
+        return Vec::new();
+    }
+    let owed = read(context).await;
     let mut warnings = Vec::new();
     if survey.recreated.is_none() {
         let narrowing = exclude_expired(context, survey, owed.as_ref().ok(), moves);
@@ -45,13 +47,13 @@ pub(in crate::cli) async fn prepare_moves(
         }
     }
     let rewinds = survey.rewinds(moves);
-    let deletes_receipts = survey.recreated.is_some() && context.stream.table().is_none();
+    let otherwise = if is_transactional { "they will be in doubt" } else { "status forgets them" };
     warnings.extend(match owed {
         Err(error) => (deletes_receipts || !rewinds.is_empty()).then(|| unseen(&error)),
         Ok(owed) if deletes_receipts => (owed.records() > 0).then(|| {
             format!(
                 "this DELETES the receipts of {} that await a redrive, because the new stream reuses shard ids: \
-                 {REDRIVE_FIRST}, or they will be in doubt",
+                 {REDRIVE_FIRST}, or {otherwise}",
                 count(owed.records(), "record")
             )
         }),
@@ -93,7 +95,10 @@ pub(in crate::cli) async fn warning_for_backup(
     context: &StreamContext,
     survey: &Survey,
 ) -> Option<String> {
-    match read(context, survey).await? {
+    if !receipts::has_receipts(context, survey) {
+        return None;
+    }
+    match read(context).await {
         Err(error) => Some(unseen(&error)),
         Ok(owed) => (owed.records() > 0).then(|| {
             format!(

@@ -30,6 +30,8 @@ struct Skipped {
 impl Skipped {
     async fn of(stream: &str) -> Self {
         let site = Site::named(stream, 1);
+        // The write of a receipt or a mark is repeated until it gets a reply.
+        site.link.loses_replies.store(false, Ordering::SeqCst);
         let shard = site.stream.shards().pop().unwrap();
         for letter in ["a", "b", "c"] {
             site.stream.put(&shard, letter, letter).unwrap();
@@ -47,12 +49,8 @@ impl Skipped {
         let survey = site.survey().await;
         let blockage = survey.blockage(&shard).unwrap().unwrap();
         let next = blocking_records(context, &survey, &shard, &blockage, None, true).await.unwrap();
-        let store = SkipStore::File(NewFile::create(&file).unwrap());
-        let batch =
-            skip::skip(context, &survey, &blockage, &next, None, store, secs(60)).await.unwrap();
-        skip::issue_receipt(context, &survey, &batch).await.unwrap();
-        // A mark is repeated until it gets a reply.
-        site.link.loses_replies.store(false, Ordering::SeqCst);
+        let store = SkipStore::CountedFile(NewFile::create(&file).unwrap());
+        skip::skip(context, &survey, &blockage, &next, None, store, secs(60)).await.unwrap();
         Self { site, file, _folder: folder }
     }
 

@@ -210,6 +210,8 @@ async fn partly_marked_aggregate_delivers_only_its_other_user_records() {
 
     let refusal = incident.stops(APPLY).await;
     assert!(refusal.contains("has 1 marked record:"), "{refusal}");
+    let unseen = incident.run(&format!("{APPLY} --edit --unconfirmed delete"), 5).await;
+    assert!(unseen.contains("it is a KPL aggregate"), "{unseen}");
     incident.run(advised(&refusal, PASS_OVER), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3]);
     assert!(incident.stops(&format!("{APPLY} --deaggregate")).await.contains("has 3 marked"));

@@ -1,6 +1,7 @@
 //! What `status` reports of records that await a redrive without transactions (§owed-is-shown).
 
 use aws_sdk_dynamodb::types::AttributeValue::{M, N};
+use leasehold::Aggregate;
 
 use super::*;
 use crate::tool::typed::block;
@@ -72,14 +73,61 @@ async fn skip_with_windows_issues_no_receipt() {
 }
 
 #[tokio::test]
-async fn skip_warns_if_it_cannot_issue_the_receipt() {
+async fn shard_does_not_move_until_the_receipt_is_issued() {
     let incident = Incident::start(1).await;
+    block(&incident.world, b"7").await;
     let denial = Error::denied_dynamo("UpdateItem");
     incident.world.dynamo_proxy.rule(Rule::on("UpdateItem").containing(":receipt:").answer(denial));
+    let error = incident.run("leasehold skip 0 --output saved", 4).await;
+    assert!(error.contains("nothing was skipped"), "{error}");
+    assert_eq!(handled(&incident.world).await.len(), 1);
+}
+
+#[tokio::test]
+async fn skipped_aggregate_is_settled_by_the_file_of_its_failed_user_records() {
+    for users in [["1", "2?"], ["1?", "2?"]] {
+        let incident = Incident::start(1).await;
+        let aggregate = users.iter().fold(Aggregate::default(), |all, it| all.user("key", *it));
+        block(&incident.world, &aggregate.seal()).await;
+        incident.run("leasehold skip 0 --output saved", 0).await;
+        assert_eq!(incident.owed().await, 1);
+
+        let unpacking =
+            "leasehold redrive --from saved --apply --deaggregate --keep-going --batch-size 1";
+        let error = incident.run(unpacking, 1).await;
+        assert_eq!(incident.owed().await, 1);
+        incident.run(advised(&error, "correct it"), 0).await;
+        assert_eq!((incident.owed().await, incident.applied().await), (0, vec![1, 2]));
+    }
+}
+
+#[tokio::test]
+async fn reset_of_a_recreated_stream_warns_of_a_skipped_file() {
+    let incident = Incident::start(1).await;
     incident.skip_to_a_file().await;
-    assert!(incident.printed().contains("so do not forget saved"), "{}", incident.printed());
-    incident.run("leasehold redrive --from saved --apply", 0).await;
-    assert_eq!(incident.applied().await, [7]);
+    incident.world.kinesis.delete_stream(STREAM).await;
+    // Creation times have whole seconds.
+    tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
+    incident.world.kinesis.create_stream(STREAM, 1).await;
+    let [_, warnings] = incident.tool.run("reset --to trim_horizon", 0).await;
+    assert!(warnings.contains("DELETES the receipts of 1 record"), "{warnings}");
+}
+
+#[tokio::test]
+async fn queue_does_not_repeat_its_export_after_transactions_were_turned_off() {
+    let incident = Incident::start(1).await;
+    incident.store_with_receipt(&[1, 2], &[]).await;
+    incident.run(&format!("leasehold redrive {FILE} --apply --unconfirmed apply"), 0).await;
+    incident.store_with_receipt(&[3], &[]).await;
+
+    let redrive = format!("leasehold redrive {QUEUE} --apply");
+    let refusal = incident.run(&redrive, 5).await;
+    // No mark settles the second batch, so that still needs transactions or consent.
+    let refusal = incident.run(advised(&refusal, "ALL marked records"), 5).await;
+    assert!(refusal.contains("given up with transactions on"), "{refusal}");
+    assert_eq!(incident.applied().await, [1, 2]);
+    incident.run(&format!("{redrive} --unconfirmed apply"), 0).await;
+    assert_eq!((incident.owed().await, incident.applied().await), (0, vec![1, 2, 3]));
 }
 
 #[tokio::test]

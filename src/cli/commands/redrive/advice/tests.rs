@@ -14,6 +14,9 @@ const FILE: &str = "skipped";
 struct CommandLine {
     #[arg(long)]
     function: Option<String>,
+    /// Stands for the reader's setting.
+    #[arg(long)]
+    transactions: bool,
     #[command(flatten)]
     arguments: RedriveArguments,
 }
@@ -39,6 +42,7 @@ fn check(cases: impl IntoIterator<Item = Case>) {
             from: &source,
             is_pipe: from == "-",
             has_function: line.function.is_some(),
+            can_edit_doubts: !line.transactions,
             state,
         };
         let lines = advisor.advise(ToolError::new(Exit::Failed, "failed").with_kind(kind)).lines();
@@ -230,7 +234,7 @@ fn advice_for_marks() {
             from: QUEUE,
             options: "--edit --apply",
             kind: ErrorKind::Marked,
-            state: StateAtFailure { can_edit_doubts: true, ..StateAtFailure::default() },
+            state: StateAtFailure::default(),
             expected: "
                 help: if you are not sure, deliver the marked records with `leasehold redrive --edit --apply --unconfirmed apply`, which may repeat them
                 help: only if the real handler has had ALL marked records, in every batch, pass over them with `leasehold redrive --edit --apply --unconfirmed delete`",
@@ -238,7 +242,7 @@ fn advice_for_marks() {
         // With transactions, the tool would refuse `--edit` beside `--unconfirmed`.
         Case {
             from: QUEUE,
-            options: "--edit --apply",
+            options: "--edit --apply --transactions",
             kind: ErrorKind::Marked,
             state: StateAtFailure::default(),
             expected: "
