@@ -143,8 +143,9 @@ async fn corrected_record_gets_the_filters_verdict() {
     for (script, expected) in
         [("-e s/NaN/0/ -e s/:1,/:2,/", &[][..]), ("-e s/NaN/0/", &[r#"{"n":1,"x":0}"#])]
     {
-        let (code, messages) =
-            site.redrive(&editing(site.filtering(ON_DATA), script), "--edit").await;
+        let (code, messages) = site
+            .redrive(&editing(site.filtering(ON_DATA), script), "--edit --unconfirmed apply")
+            .await;
         assert_eq!(code, 0, "{messages}");
         assert_eq!(site.delivered(), expected, "{messages}");
     }
@@ -155,7 +156,7 @@ async fn redrive_delivers_what_an_earlier_filter_kept() {
     let site = Site::start().await;
     site.give_up(r#"{"partitionKey":[{"exists":true}]}"#).await;
     for filter in [ON_DATA, r#"{"partitionKey":["other"]}"#] {
-        let (code, messages) = site.redrive(&site.filtering(filter), "").await;
+        let (code, messages) = site.redrive(&site.filtering(filter), "--unconfirmed apply").await;
         assert_eq!((code, site.delivered()), (0, vec![NAN.to_owned()]), "{messages}");
     }
 }
@@ -198,8 +199,8 @@ async fn unreadable_record_that_the_filter_now_excludes_stays_until_it_is_droppe
     assert_eq!((code, site.delivered()), (0, vec![]), "{messages}");
     assert!(messages.contains("DROPS 1 record"), "{messages}");
 
-    // The file still has the record.
-    let (code, messages) = site.redrive(&site.filtering(""), "").await;
+    // The file still has the record, which the drop has marked.
+    let (code, messages) = site.redrive(&site.filtering(""), "--unconfirmed apply").await;
     assert_eq!((code, site.delivered()), (0, vec![NAN.to_owned()]), "{messages}");
 }
 

@@ -170,7 +170,7 @@ async fn terminal_is_asked_once() {
 #[tokio::test]
 async fn files_and_exports_only_name_the_functions() {
     let incident = failures_of(&[Some("worker"), Some("billing")]).await.editing_with("s/2$/20/");
-    for options in ["--export copy", "--from skipped --apply --yes", "--from skipped --edit"] {
+    for options in ["--export copy", "--from skipped --edit", "--from skipped --apply --yes"] {
         incident.run(&format!("leasehold {DRY_RUN} {options}"), 0).await;
         let printed = incident.printed();
         for function in ["worker", "billing"] {

@@ -75,6 +75,8 @@ async fn final_line_feed_may_stay_unread() {
     incident.store(&incident.batch(0, &[1], &[]));
     incident.run(&format!("leasehold redrive {FILE} --apply -- tee event"), 0).await;
     let length = incident.read("event").len();
+    let incident = Incident::start(1).await.with("LEASEHOLD_HANDLER", "count");
+    incident.store(&incident.batch(0, &[1], &[]));
     for (unread, code) in [(2, 2), (1, 0)] {
         let line = format!("leasehold redrive --apply -- dd bs=1 count={}", length - unread);
         incident.run(&line, code).await;
