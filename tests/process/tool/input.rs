@@ -66,7 +66,9 @@ async fn lambda() -> String {
     };
     let routes = axum::Router::new()
         .route("/2015-03-31/functions/reader/configuration", get(configuration))
-        .route("/2015-03-31/functions/target/invocations", post(invoke));
+        .route("/2015-03-31/functions/target/invocations", post(invoke))
+        .route("/2015-03-31/functions", get("{}"))
+        .route("/2015-03-31/event-source-mappings", get("{}"));
     serve(routes).await
 }
 

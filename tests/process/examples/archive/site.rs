@@ -167,10 +167,15 @@ impl Site {
         self.expect(command, terminal::agree, 0).await
     }
 
-    /// Corrects and redrives the records of an exported file.
+    /// Corrects and redrives the records of an exported file. That includes those which an earlier redrive has marked,
+    /// because a repeat must not harm the archive.
     pub async fn redrive(&self, file: &str, batch_size: &str) {
         let options = ["redrive", "--from", file, "--batch-size", batch_size, "--edit", "--apply"];
-        self.tool(&[&options[..], &["--runtime", "--", &example("archive")]].concat()).await;
+        self.tool(
+            &[&options[..], &["--unconfirmed", "apply", "--runtime", "--", &example("archive")]]
+                .concat(),
+        )
+        .await;
     }
 
     pub async fn delete_from(&self, start: &str, code: i32) -> String {
