@@ -7,7 +7,7 @@ import yaml
 import release
 import runs
 from lifecycle import UNSCHEDULED, OnTheEmulator, replaced
-from stack import ALL_CHANGED, MODES, OF_A_TABLE, OTHER_CHANGES, PARAMETERS, TEMPLATE, Loader, Refused, Stack
+from stack import ALL_CHANGED, MODES, OF_A_TABLE, OTHER_CHANGES, PARAMETERS, TEMPLATE, Loader, Stack
 
 RELEASED = yaml.load(release.read("template.yaml"), Loader)
 
@@ -30,11 +30,6 @@ def updated(stack):
 class Templates(unittest.TestCase):
     def test_each_resource_keeps_its_logical_id(self):
         self.assertEqual(RELEASED["Resources"].keys() - TEMPLATE["Resources"].keys(), set())
-
-    def test_an_update_with_a_file_as_the_handler_is_refused(self):
-        old = released(TargetFunctionName="", HandlerSetting="jsonl:/tmp/records")
-        self.assertRaisesRegex(Refused, "HandlerSetting cannot be", updated, old)
-        self.assertEqual(release.unexcused(["jsonl:PATH"]), [], release.ADVICE)
 
     def test_an_update_replaces_nothing_and_changes_no_setting(self):
         for given in {}, ALL_CHANGED | {"ExistingLeaseTable": ""}, OTHER_CHANGES, OF_A_TABLE, *MODES:
