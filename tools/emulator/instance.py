@@ -32,6 +32,20 @@ QUOTED_LINES = 25
 T = TypeVar("T")
 
 
+def local_client(service: str, endpoint: str) -> Any:
+    """A botocore client that ignores the user's profiles and proxies."""
+    no_file = (None, None, os.devnull, None)
+    settings = {"profile": (None, None, None, None), "config_file": no_file, "credentials_file": no_file}
+    return botocore.session.Session(settings).create_client(
+        service,
+        region_name=REGION,
+        endpoint_url=endpoint,
+        aws_access_key_id=ACCESS_KEY,
+        aws_secret_access_key=ACCESS_KEY,
+        config=Config(proxies={}, read_timeout=WAIT_SECONDS),
+    )
+
+
 @dataclass(frozen=True)
 class Command:
     script: str
@@ -142,18 +156,9 @@ class Emulator:
         print(f"{self._name}: {time.monotonic() - self._started_at:3.0f} s  {description}", file=sys.stderr)
 
     def client(self, service: str) -> Any:
-        """A botocore client of the account's root user. It ignores the user's profiles and proxies."""
+        """A botocore client of the account's root user."""
         if service not in self._clients:
-            no_file = (None, None, os.devnull, None)
-            settings = {"profile": (None, None, None, None), "config_file": no_file, "credentials_file": no_file}
-            self._clients[service] = botocore.session.Session(settings).create_client(
-                service,
-                region_name=REGION,
-                endpoint_url=self.endpoint,
-                aws_access_key_id=ACCESS_KEY,
-                aws_secret_access_key=ACCESS_KEY,
-                config=Config(proxies={}, read_timeout=WAIT_SECONDS),
-            )
+            self._clients[service] = local_client(service, self.endpoint)
         return self._clients[service]
 
     def spawn(self, script: str, typed: str = "") -> Command:
