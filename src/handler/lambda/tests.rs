@@ -400,6 +400,7 @@ async fn an_unclear_transactional_reply_fails_without_quoting_it() {
     for (reply, says) in [
         ("secret".to_owned(), "not valid JSON"),
         ("null".to_owned(), "no list TransactItems"),
+        ("null".to_owned(), "TransactionTables) an empty value"),
         (r#"{"transactItems":[]}"#.to_owned(), "no list TransactItems"),
         (r#"{"TransactItems":{}}"#.to_owned(), "no list TransactItems"),
         (
