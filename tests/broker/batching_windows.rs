@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::support::{Scene, WriteFault, name};
 use bytes::Bytes;
+use leasehold::handler::mark_done;
 use leasehold::{
     Aggregate, Batch, Discard, Filter, Handled, Handler, HandlerError, Outcome, Position, Run,
     Subscription,
@@ -227,7 +228,7 @@ async fn handler_error_is_forgotten_after_later_progress() {
                 sleep(secs(45)).await;
                 return Err::<(), _>("it is down".into());
             }
-            batch.done_to(5);
+            mark_done(&batch, 5);
             std::future::pending().await
         }
     };

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::support::warnings::Warnings;
 use crate::support::{Scene, WriteFault, is_renewal, messages, name};
+use leasehold::handler::mark_done;
 use leasehold::lease::FENCE_AFTER;
 use leasehold::{Batch, Error, Outcome, Position, Run, Subscription, Summary};
 use leasehold_testkit::paused::PacedClock;
@@ -166,7 +167,7 @@ async fn handler_that_leaves_its_loop_for_a_shutdown_loses_no_record() {
     let stop = CancellationToken::new();
     let shutdown = stop.clone();
     let handler = move |batch: Batch| {
-        batch.done_to(35);
+        mark_done(&batch, 35);
         shutdown.cancel();
         let began = std::time::Instant::now();
         while !batch.cancelled().is_cancelled() {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::support::warnings::Warnings;
 use crate::support::{Scene, is_acquisition, name, with_timeout};
+use leasehold::handler::mark_done;
 use leasehold::{Batch, Handled, Handler, HandlerError, Position, Run, Subscription};
 use tokio::time::sleep;
 
@@ -42,7 +43,7 @@ struct Hanging(Option<Duration>);
 impl Handler for Hanging {
     async fn handle(&self, batch: Batch) -> Result<Handled, HandlerError> {
         sleep(secs(30)).await;
-        batch.done_to(1);
+        mark_done(&batch, 1);
         std::future::pending().await
     }
 

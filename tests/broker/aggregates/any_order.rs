@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold::destination::DestinationErrorKind;
+use leasehold::handler::mark_done;
 use leasehold::{Filter, HandlerError, SequenceNumber};
 use leasehold_testkit::seed;
 use proptest::prelude::*;
@@ -143,7 +144,7 @@ impl Work {
             Style::Each | Style::EachNaming => {
                 for (index, record) in batch.iter().enumerate() {
                     match (self.handle(record).await, style) {
-                        (Ok(()), _) => batch.done_to(index + 1),
+                        (Ok(()), _) => mark_done(&batch, index + 1),
                         (Err(error), Style::Each) => return Err(error),
                         (Err(_), _) => return Ok(Handled::Failed(vec![record.sequence.clone()])),
                     }
@@ -164,7 +165,7 @@ impl Work {
                     if !bad.is_empty() {
                         return Ok(Handled::Failed(bad));
                     }
-                    batch.done_to(3 * n + request.len());
+                    mark_done(&batch, 3 * n + request.len());
                 }
                 Ok(Handled::All)
             }

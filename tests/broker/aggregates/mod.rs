@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::support::{Scene, name};
 use leasehold::destination::{DestinationError, FailedBatch, GivenUp};
+use leasehold::handler::mark_done;
 use leasehold::lease::{Change, Edit};
 use leasehold::{
     Aggregate, Batch, Broker, Destination, Discard, Error, Handled, Outcome, Position, Run,
@@ -290,7 +291,7 @@ async fn finished_user_records_survive_a_reported_failure() {
                 let texts = request.iter().map(|record| String::from_utf8_lossy(&record.data));
                 noted.lock().unwrap().extend(texts.map(std::borrow::Cow::into_owned));
                 done += request.len();
-                batch.done_to(done);
+                mark_done(&batch, done);
             }
             std::future::ready(Handled::All)
         };

@@ -4,6 +4,7 @@ use std::future::ready;
 
 use futures_util::FutureExt;
 use leasehold::destination::AnyDestination;
+use leasehold::handler::mark_done;
 use leasehold::{Aggregate, Handler, Record, each_with};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -363,7 +364,7 @@ async fn records_marked_as_done_are_not_repeated_by_the_halving() {
     let notes = scene.notes.clone();
     let handler = move |batch: Batch| {
         ready(texts(&batch).into_iter().zip(1..).try_for_each(|(text, done)| {
-            accept_if_valid(&notes, &[text]).map(|()| batch.done_to(done))
+            accept_if_valid(&notes, &[text]).map(|()| mark_done(&batch, done))
         }))
     };
     scene.broker().subscribe(subscription(&letters), handler).run(scene.once()).await.unwrap();

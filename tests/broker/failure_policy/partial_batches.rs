@@ -1,6 +1,7 @@
 //! An attempt counts for the records that were handled together, and not for later ones in the
 //! batch (§what-is-an-attempt).
 
+use leasehold::handler::mark_done;
 use leasehold::{Handled, Handler, Record, each};
 
 use super::*;
@@ -45,7 +46,7 @@ impl Handler for Requests {
             }
             request.iter().for_each(|record| self.notes.add("", &record.data));
             done += request.len();
-            batch.done_to(done);
+            mark_done(&batch, done);
         }
         Ok(Handled::All)
     }

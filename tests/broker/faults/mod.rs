@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::support::scripted::{Meets, Scripted};
 use crate::support::{Scene, WriteFault, is_acquisition, is_release, is_renewal, name, stranger};
+use leasehold::handler::mark_done;
 use leasehold::lease::{Change, Edit, FENCE_AFTER};
 use leasehold::stream::SourceErrorKind;
 use leasehold::time::Timestamp;
@@ -71,7 +72,7 @@ async fn handler_panic_blocks_only_its_shard_at_that_record() {
             for (index, record) in batch.iter().enumerate() {
                 assert!(batch.shard() != bad_shard || &record.data[..] != b"7", "poison");
                 notes.add(batch.shard(), &record.data);
-                batch.done_to(index + 1);
+                mark_done(&batch, index + 1);
             }
         }
     };
@@ -410,7 +411,7 @@ async fn handler_that_panics_after_finishing_is_not_retried() {
     let scene = Scene::new(1);
     scene.put(&scene.shard(0), 0..5);
     let handler = |batch: Batch| async move {
-        batch.done_to(batch.len());
+        mark_done(&batch, batch.len());
         assert!(batch.is_empty(), "too late to matter");
     };
     let broker = scene.broker().subscribe(Subscription::new(name()).start_at(HORIZON), handler);

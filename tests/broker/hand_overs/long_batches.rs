@@ -1,6 +1,7 @@
 //! A call that outlasts several renewals, or the time that a release can wait.
 
 use leasehold::Discard;
+use leasehold::handler::mark_done;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -27,7 +28,7 @@ async fn a_kill_repeats_only_the_records_since_the_last_renewal() {
 async fn marking(batch: Batch) {
     for done in 1..=batch.len() {
         sleep(RECORD).await;
-        batch.done_to(done);
+        mark_done(&batch, done);
     }
 }
 

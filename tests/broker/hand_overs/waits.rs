@@ -1,5 +1,6 @@
 //! No lane waits for another, and a release waits only for the running calls.
 
+use leasehold::handler::mark_done;
 use std::future::pending;
 
 use tokio::time::timeout;
@@ -21,7 +22,7 @@ async fn the_oldest_lane_does_not_wait_for_one_that_stops_in_mid_batch() {
                 match &*record.data {
                     b"7" if hangs => pending().await,
                     b"7" => return Err(HandlerError::new("no stock")),
-                    _ => batch.done_to(done + 1),
+                    _ => mark_done(&batch, done + 1),
                 }
             }
             Ok(())

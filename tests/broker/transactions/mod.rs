@@ -19,6 +19,7 @@ use aws_sdk_dynamodb::types::builders::UpdateBuilder;
 use aws_sdk_dynamodb::types::{AttributeValue, TransactWriteItem, Update};
 use leasehold::destination::{DestinationError, FailedBatch, GivenUp};
 use leasehold::handler::Count;
+use leasehold::handler::mark_done;
 use leasehold::time::Timestamp;
 use leasehold::{
     Aggregate, Batch, Broker, Destination, Error, Filter, Handled, Handler, HandlerError,
@@ -309,7 +310,7 @@ async fn a_result_that_could_lose_writes_commits_nothing() {
         let stage = Stage::with(["a", "b"]);
         let handler = move |batch: Batch| {
             if batch.is_transactional() {
-                batch.done_to(1);
+                mark_done(&batch, 1);
             }
             std::future::ready(handled.clone())
         };

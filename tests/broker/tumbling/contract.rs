@@ -8,6 +8,7 @@ use leasehold::aws_lambda_events::kinesis::{
     KinesisTimeWindowEvent, KinesisTimeWindowEventResponse,
 };
 use leasehold::destination::{Destination, DestinationError, FailedBatch};
+use leasehold::handler::mark_done;
 use leasehold::lambda_runtime::{self, LambdaEvent};
 use leasehold::{Aggregate, Discard, Filter, Handled, each, esm_windowed};
 
@@ -172,7 +173,7 @@ async fn a_failed_call_leaves_the_state_as_it_was() {
     let calls = site.calls.clone();
     let handler = move |batch: Batch| {
         let collected = calls.collect(&batch, batch.len(), 0);
-        batch.done_to(1);
+        mark_done(&batch, 1);
         ready(if batch.iter().any(|it| it.data == "x") { Err("bad".into()) } else { collected })
     };
     let giving_up =

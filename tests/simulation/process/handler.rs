@@ -7,6 +7,7 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold::handler::mark_done;
 use leasehold::{Batch, Handled, Handler, HandlerError, Record};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -87,7 +88,7 @@ impl SimulatedHandler {
                     let end = script.finished.min(start + STEP_RECORDS);
                     work(script.call_ms).await;
                     effect(start..end);
-                    batch.done_to(end);
+                    mark_done(&batch, end);
                 }
                 if script.finished < batch.len() {
                     work(script.call_ms).await;

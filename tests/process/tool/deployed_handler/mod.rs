@@ -1,0 +1,1 @@
+//! Redrives and backfills that invoke a reader whose handler is compiled in.

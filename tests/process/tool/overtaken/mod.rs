@@ -1,0 +1,1 @@
+//! The redrive's guard against old values, and `redrive --replay`.
