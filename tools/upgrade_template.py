@@ -39,6 +39,11 @@ CONFLICT = re.compile(r"^<{7} ", re.MULTILINE)
 FUNCTION_NAME = re.compile(r"^(?: +#.*\n)* +FunctionName: .+\n(?= +CodeUri: )", re.MULTILINE)
 # The manual tells the owners of projects on x86_64 to edit this text. Their other functions may have such a line too.
 ARCHITECTURES = re.compile(r"^ +Architectures: \[\w+\](?=.*\n +Timeout: !Ref Timeout$)", re.MULTILINE)
+# A parameter's description, and the lines before it.
+DESCRIPTION = re.compile(
+    r"^(?P<start>  (?P<name>\w+):\n    Type: .+\n    Default: .*\n)(?P<text>    Description: .*\n(?:      .*\n)*)",
+    re.MULTILINE,
+)
 
 
 class UpgradeError(Exception):
@@ -165,6 +170,25 @@ def with_architecture_of(text: str, template: Template) -> Template:
     return replace(template, text=ARCHITECTURES.sub(chosen[0], template.text))
 
 
+def descriptions(text: str) -> dict[str, str]:
+    return {found["name"]: found["text"] for found in DESCRIPTION.finditer(text)}
+
+
+def with_descriptions_of(new: Template, text: str, old: Template) -> tuple[str, Template]:
+    """Gives `text` and `old` the new description of each parameter whose description the user has not edited.
+
+    git takes changes of neighbouring lines for a conflict. The manual tells users to edit defaults and patterns, which
+    stand directly above and below the descriptions.
+    """
+    unedited = dict(descriptions(text).items() & descriptions(old.text).items())
+    updates = {name: description for name, description in descriptions(new.text).items() if name in unedited}
+
+    def update(found: re.Match[str]) -> str:
+        return found["start"] + updates.get(found["name"], found["text"])
+
+    return DESCRIPTION.sub(update, text), replace(old, text=DESCRIPTION.sub(update, old.text))
+
+
 def merge(text: str, old: Template, new: Template) -> tuple[str, int]:
     """Returns `text` with the changes from `old` to `new`, and the number of conflicts that are marked in it."""
     labels = ["-L", "yours", "-L", f"leasehold {old.release}", "-L", f"leasehold {new.release}"]
@@ -214,6 +238,7 @@ def upgrade(path: Path) -> int:
         return 0
 
     new = with_function_name_of(old, new)
+    text, old = with_descriptions_of(new, text, old)
     merged, conflicts = merge(text, with_architecture_of(text, old), with_architecture_of(text, new))
     # Reading a release's name can fail, and an error promises an unchanged template.
     report = f"Merged the changes from leasehold {old.release} to {new.release} into template.yaml."
