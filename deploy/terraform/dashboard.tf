@@ -53,7 +53,7 @@ resource "aws_cloudwatch_dashboard" "dashboard" {
         "title": "Length of runs", "stat": "Maximum", ${local.graph},
         "metrics": [["AWS/Lambda", "Duration", "FunctionName", "${aws_lambda_function.function.function_name}"], ["...", { "stat": "p50" }]] } },
       { "type": "metric", "width": 6, "height": 6, "properties": {
-        "title": "Dead letters", "stat": "Maximum", ${local.graph},
+        "title": "Failed ticks", "stat": "Maximum", ${local.graph},
         "metrics": [["AWS/SQS", "ApproximateNumberOfMessagesVisible", "QueueName", "${aws_sqs_queue.dead_letters.name}"]] } },
       { "type": "metric", "width": 6, "height": 6, "properties": {
         "title": "Lease table", "stat": "Sum", ${local.graph},

@@ -9,7 +9,7 @@ resource "aws_cloudwatch_event_bus" "failures" {
 resource "aws_cloudwatch_event_rule" "dead_letter_rule" {
   count          = local.recovers_from_crashes ? 1 : 0
   name           = "${var.name}-DeadLetterRule"
-  description    = "Sends each failed tick to the dead-letter queue"
+  description    = "Sends each failed tick to the queue of failed ticks"
   event_bus_name = aws_cloudwatch_event_bus.failures[0].name
   state          = "ENABLED"
   event_pattern = jsonencode({

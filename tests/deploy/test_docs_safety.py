@@ -71,7 +71,8 @@ class Copied(unittest.TestCase):
 
     def test_an_added_stream_is_said_to_begin_with_its_own_first_run(self):
         for name in "template.yaml", "deploy/terraform/variables.tf", "deploy/cdk/parameters.ts":
-            self.assertTrue("latest (what arrives after the stream's first run)" in read(name), name)
+            words = re.sub(r"[\s*]+", " ", read(name))
+            self.assertTrue("latest (what arrives after the stream's first run)" in words, name)
         steps = section("deploy.md", "Add a stream")
         self.assertRegex(steps, r"skipped until .*a run has started with it.*start its producer only then")
         self.assertIn("If you set `StreamArn`, add the stream there too", steps)
@@ -91,7 +92,7 @@ class Copied(unittest.TestCase):
 class Runbook(unittest.TestCase):
     def test_a_record_is_dropped_only_for_what_a_later_change_of_its_item_has_set(self):
         """A producer such as DMS gives a whole table one partition key."""
-        steps = section("repairs.md", "Overtaken records")
+        steps = section("repairs.md", "Repair without a replay")
         self.assertRegex(steps, r"\n5\. .*Drop each record .*of the same item")
         self.assertRegex(steps, r"\n6\. .*only some of a dropped record's fields")
 
