@@ -13,7 +13,7 @@ from tutorial import BUILDS_PROJECT, Tutorial, sections
 PAGE = "docs/archive.md"
 STACK = "order-archive"
 # Commands whose output follows some time after the step before them.
-OBSERVATION = re.compile(r"aws s3 ls .*|leasehold --function \S+ redrive")
+OBSERVATION = re.compile(r"aws s3 ls .*|leasehold --function \S+ redrive --out-of-order")
 EDITOR = """sed -i.old -e 's/ tea, 4/ {"product":"tea","quantity":4}/' -e 's/:NaN/:4/'"""
 DOCUMENTS = 500
 
@@ -103,7 +103,9 @@ class ArchivePage(Tutorial):
     def put_a_large_invalid_record(self):
         data = large_invalid_record()
         self.assertGreater(len(data), 1_000_000)
-        self.aws.client("kinesis").put_record(StreamName="sales", PartitionKey="large", Data=data)
+        # The key's later record gives no line.
+        for record in data, "[]":
+            self.aws.client("kinesis").put_record(StreamName="sales", PartitionKey="large", Data=record)
 
     def assert_archived(self, shell, lines, teas):
         """Asks the page's query, which here also counts the lines."""

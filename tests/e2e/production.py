@@ -13,7 +13,8 @@ PAGE = "docs/production.md"
 PAGES_ACCOUNT = "111122223333"
 PAGES_STACK = "order-counts"
 BAD_ORDER = '{"product":"tea","quantity":"two"}'
-ALWAYS, ADDS, OVERWRITES, PROTECTION = re.findall(r"```yaml\n(.+?)```", (ROOT / PAGE).read_text("utf-8"), re.S)
+SETTINGS = re.findall(r"```yaml\n(.+?)```", (ROOT / PAGE).read_text("utf-8"), re.S)
+ALWAYS, ADDS, OVERWRITES, RETRY_LIMIT, PROTECTION = SETTINGS
 
 
 class Update:
@@ -44,7 +45,9 @@ class Update:
     def deploy_while_orders_arrive(self):
         self.aws.step(f"{self.stack}: go to production while orders arrive")
         self.test.assertEqual(self.totals(), self.expected)
-        self.deploy(ALWAYS + ADDS + PROTECTION)
+        # Only the Rust handler reports a bad order as invalid, so that the reader gives it up without a limit.
+        limit = "" if self.stack == PAGES_STACK else RETRY_LIMIT
+        self.deploy(ALWAYS + ADDS + limit + PROTECTION)
 
         self.test.assertEqual(self.aws.outputs(self.stack), self.outputs)
         alarms = self.aws.client("cloudwatch").describe_alarms(AlarmNamePrefix=self.stack)["MetricAlarms"]
@@ -59,7 +62,7 @@ class Update:
             for command in manual.block_with(PAGE, "Cargo.toml"):
                 self.shell.run(command)
         # Without retries, the Python handler's bad orders are parked a minute sooner.
-        self.deploy(ALWAYS + OVERWRITES.replace("MaximumRetryAttempts: 10", "MaximumRetryAttempts: 0"))
+        self.deploy(ALWAYS + OVERWRITES + "MaximumRetryAttempts: 0\n")
 
     def deploy(self, parameters):
         earlier = self.take_overs()
@@ -74,6 +77,7 @@ class Update:
         self.aws.step(f"{self.stack}: a bad order goes to the queue, and its neighbours count")
         self.order("coffee")
         bad_order = self.put("tea", BAD_ORDER)
+        self.order("tea")
         self.assert_exact_totals()
         sqs = self.aws.client("sqs")
         [message] = sqs.receive_message(QueueUrl=self.queue, MaxNumberOfMessages=10)["Messages"]

@@ -55,10 +55,7 @@ class RustTutorial(Tutorial):
             self.follow(first, steps)
 
         shell = self.deploy_and_repair(page, on_aws=page.pop("Deploy it to AWS"))
-        # The terminal answers every question, so a redrive would also have succeeded after this warning.
-        typed = "".join(log.read_text("utf-8", errors="replace") for log in self.aws.logs.glob("typed-*.log"))
-        self.assertIn("1 record applied", typed)
-        self.assertNotIn("this shell's variables", typed)
+        self.assert_the_deployed_reader_had_the_redrive()
 
         stack = production.Update(self, shell, "order-counts", totals={"coffee": 5, "tea": 7})
         runbook = Runbook(self, stack)
@@ -66,6 +63,14 @@ class RustTutorial(Tutorial):
         stack.deploy_while_orders_arrive()
         runbook.follow_in_production()
         self.clean_up(page, shell, stack)
+
+    def assert_the_deployed_reader_had_the_redrive(self):
+        logged = self.aws.log_messages(self.aws.outputs("order-counts")["LogGroupName"])
+        self.assertTrue(any('"event":"tool_batch"' in line for line in logged))
+        # The terminal answers every question, so a redrive would also have succeeded after one that the page lacks.
+        typed = "".join(log.read_text("utf-8", errors="replace") for log in self.aws.logs.glob("typed-*.log"))
+        self.assertIn("1 record applied", typed)
+        self.assertNotIn("Redrive anyway?", typed)
 
     def check_a_name_with_underscores(self, terminal):
         """CloudFormation forbids them in a stack's name."""

@@ -86,8 +86,17 @@ class Service(Tutorial):
             prebuilt.use_stand_ins(self.checkout / "examples/service/local.env", printed)
             self.terminal(self.checkout, self.outside).start(first, until_ctrl_c)
             self.terminal(self.checkout, self.outside).start(second, lifetime)
-            for step in [*steps, *repair]:
+            *skipping, redrive = repair
+            for step in [*steps, *skipping]:
                 (operator.repeat if step.command == "leasehold status" else operator.follow)(step)
+
+            def is_the_later_record_handled():
+                printed = (log.read_text("utf-8", errors="replace") for log in self.aws.logs.glob("typed-*.log"))
+                return manual.Step("", ["handled …: espresso"]).is_shown_in("".join(printed))
+
+            operator.run("leasehold put orders --data espresso --key coffee")
+            self.aws.wait_for("a later record of the skipped one's key", is_the_later_record_handled)
+            operator.follow(redrive)
 
             def owners():
                 # A note on the on-failure destination may come first.

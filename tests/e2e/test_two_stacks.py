@@ -2,7 +2,7 @@
 
 import re
 
-from emulator import manual, orders
+from emulator import ROOT, manual, orders
 from scenario import Scenario
 
 RECORD = '{"hello":1}'
@@ -66,7 +66,9 @@ class TwoStacks(Scenario):
 
     def pause_and_rewind(self, emulator):
         emulator.step("pause, rewind and resume")
-        status, pause, resume = manual.block_with("README.md", " status") + manual.block_with("README.md", " pause")
+        readme = manual.blocks((ROOT / "README.md").read_text("utf-8"))
+        [status] = (command for block in readme for command in block if command.endswith(" status"))
+        pause, resume = manual.block_with("README.md", " pause")
         emulator.wait_for("a held shard", lambda: "1 held by" in emulator.run(status))
         emulator.run(pause)
         emulator.run(f"leasehold --function {orders.STREAM_STACK} reset --to '2h ago' --rewind-only --apply")

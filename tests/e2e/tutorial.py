@@ -1,6 +1,7 @@
 """What the tests of both tutorials share. Each types every command of its page, and expects the output shown."""
 
 import contextlib
+import json
 import os
 import re
 from pathlib import Path
@@ -8,7 +9,7 @@ from pathlib import Path
 import prebuilt
 from emulator import LOOPBACK, ROOT, manual, workspace
 from scenario import Scenario
-from terminal import Terminal
+from terminal import REPEAT_SECONDS, Terminal
 
 BUILDS_PROJECT = bool(os.environ.get("BUILD_PROJECT"))
 BUILD_SECONDS = 3600
@@ -81,8 +82,32 @@ class Tutorial(Scenario):
         self.aws.step("deploy")
         self.follow(shell, [*on_aws, *deployment])
         self.aws.step("repair a bad record")
-        self.follow(shell, page.pop("Repair a bad record"))
+        self.repair(shell, page.pop("Repair a bad record"))
         return shell
+
+    def repair(self, shell, steps):
+        """A run keeps the shard during the redrives, and has handled a later order of the bad order's key by then."""
+        first_redrive = next(index for index, step in enumerate(steps) if " redrive " in step.command)
+        tool = steps[first_redrive].command.partition(" redrive ")[0]
+        self.follow(shell, steps[:first_redrive])
+
+        def shard():
+            # The tool may first say which function it has found.
+            [found] = json.loads(shell.run(f"{tool} status --json").splitlines()[-1])["shards"]
+            return found
+
+        # This order leaves the totals as the page shows them.
+        data = json.dumps({"product": "tea", "quantity": 0})
+        later = self.aws.client("kinesis").put_record(StreamName="orders", PartitionKey="tea", Data=data)
+        self.aws.wait_for(
+            "the later order to be handled",
+            lambda: shard()["checkpoint"] == later["SequenceNumber"],
+            poll_seconds=REPEAT_SECONDS,
+        )
+        owner = shard()["owner"]
+        self.follow(shell, steps[first_redrive:])
+        after = shard()
+        self.assertEqual((after["state"], after["owner"]), ("held", owner))
 
     def clean_up(self, page, shell, stack):
         self.aws.step("clean up")

@@ -89,7 +89,8 @@ class Tool:
         cloud = self.test.cloud
         target = f"{self.test.name}-target"
         stack.set_variables(cloud, target, stack.variables(cloud, target) | {"REPAIRED": "true"})
-        report = json.loads(self.run("redrive", "--apply", "--json"))
+        # The reader may have gone past the record, and this handler only logs it.
+        report = json.loads(self.run("redrive", "--apply", "--out-of-order", "--json"))
         expect(report["delivered"] == 1, f"expected one record to be delivered: {report}")
         cloud.until("the redriven record in the log", lambda: any("repaired" in it for it in self.test.log()), every=3)
         cloud.until("an empty queue", lambda: not self.queued(), every=3)
