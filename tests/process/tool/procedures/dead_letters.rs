@@ -1,17 +1,16 @@
-//! *Records are in the dead-letter queue or bucket*, with a standard queue, which the page's command refuses.
+//! *Records are in the dead-letter queue or bucket*, with a standard queue, which `--unpark` refuses.
 
 use serde_json::json;
 
+use super::WOULD_STOP;
 use super::listing::waiting_records;
 use super::new_stream::commands;
 use super::overtaken::drop_or_correct_waiting_records;
-use super::page::{Section, command_in};
+use super::page::Section;
 use super::parked::{assert_has, parking_in};
 use super::redrives::give_up_old_values;
 use super::site::Site;
 use crate::moto_destinations::queue;
-
-const NOTE: &str = "later records may have overtaken these";
 
 fn section() -> Section {
     Section::of("operations", "Records are in the dead-letter queue or bucket")
@@ -25,10 +24,10 @@ struct Refusal {
     error: String,
 }
 
-/// Types the section's commands. The operator adds `--edit` if the list has a malformed record.
+/// Types the section's commands for parked keys. The operator adds `--edit` if the list has a malformed record.
 async fn follow_until_refused(site: &Site) -> Refusal {
     let section = section();
-    let [status, list, mut redrive] = section.commands().try_into().unwrap();
+    let [status, list, mut redrive, _] = section.commands().try_into().unwrap();
     let [status, _] = site.run(&status, 0).await;
     assert_has(&status, &["A REDRIVE"]);
 
@@ -38,7 +37,7 @@ async fn follow_until_refused(site: &Site) -> Refusal {
         redrive += " --edit";
     }
 
-    section.assert_says("The command always refuses a standard SQS queue");
+    section.assert_says("The command refuses a standard SQS queue");
     let before = site.handled();
     let [_, error] = site.run(&redrive, 2).await;
     assert_eq!(site.handled(), before);
@@ -59,8 +58,8 @@ async fn release_the_keys(mut site: Site) {
     site.reject(|_| false);
 
     let Refusal { status, list, error } = follow_until_refused(&site).await;
-    assert!(status.contains("PARKED") && !list.contains(NOTE), "{status}{list}");
-    section().assert_says("**If `status` says `PARKED`,** do what the error says");
+    assert!(status.contains("PARKED") && !list.contains(WOULD_STOP), "{status}{list}");
+    section().assert_says("and prints the commands to use instead");
     let [pause, redrive, release, resume] = commands(&error)[..] else { panic!("{error}") };
 
     assert_eq!([pause, resume], ["pause --wait", "resume"]);
@@ -107,35 +106,66 @@ async fn parked_keys_in_a_standard_queue_are_delivered_in_order() {
     );
 }
 
-/// The records `a=1` and `b=1` wait in this queue, and later ones have overtaken them.
-async fn refused_without_parking(name: &str) -> Site {
+/// The records `a=1` and `b=1` wait in this queue, and later ones have overtaken them. Types the section's commands
+/// for keys that are not parked. Also returns its redrive, and the commands in that redrive's `help:` lines.
+async fn refused_without_parking(name: &str) -> (Site, String, [String; 2]) {
     let mut site = Site::start().await;
     site.go_to_production(&queue(name).await.arn);
     give_up_old_values(&mut site).await;
-    let Refusal { status, list, .. } = follow_until_refused(&site).await;
-    assert!(!status.contains("PARKED") && list.contains(NOTE), "{status}{list}");
-    site
+
+    let [status, list, _, redrive] = section().commands().try_into().unwrap();
+    let [status, _] = site.run(&status, 0).await;
+    assert!(status.contains("A REDRIVE") && !status.contains("PARKED"), "{status}");
+    assert_eq!(waiting_records(&site.run(&list, 0).await[0]).len(), 2);
+    let [_, error] = site.run(&redrive, 5).await;
+    section().assert_shows(&redrive, &error);
+    assert_eq!(site.handled().copy, site.written().copy);
+
+    let helps = Vec::from_iter(commands(&error).into_iter().map(str::to_owned));
+    (site, redrive, helps.try_into().unwrap())
 }
 
 async fn handler_that_counts() {
-    let site = refused_without_parking("unparked-and-counted").await;
-    let case = section().passage("**If the handler only counts or appends,**", "\n");
-    site.notices_and_tick(&command_in(case.code()).unwrap()).await;
+    let (site, _, [out_of_order, _]) = refused_without_parking("unparked-and-counted").await;
+    site.notices_and_tick(&out_of_order).await;
     assert_eq!(site.handled().totals, site.written().totals);
     confirm_the_fix(&site).await;
 }
 
+/// Follows the error's second help. Returns the site, and the error of the repeated redrive.
+async fn refused_in_a_pause(name: &str) -> (Site, String) {
+    let (site, redrive, [_, pause]) = refused_without_parking(name).await;
+    site.notices_and_tick(&pause).await;
+    let [_, error] = site.run(&redrive, 5).await;
+    (site, error)
+}
+
 async fn handler_that_upserts() {
-    let mut site = refused_without_parking("unparked-and-upserted").await;
-    let case = section().passage("**If the handler upserts or deletes by key,**", "\n");
-    case.assert_says("Follow [Overtaken records]");
-    assert_eq!(drop_or_correct_waiting_records(&mut site).await, ["a", "b"]);
-    assert_eq!(site.handled().copy, site.written().copy);
+    let (site, error) = refused_in_a_pause("unparked-and-upserted").await;
+    let help = error.lines().find(|line| line.contains("only upserts")).expect(&error);
+    site.notices_and_tick(commands(help)[0]).await;
+    section().assert_says("If you pause the stream, run `resume` once the redrive has succeeded");
+    site.notices_and_tick("resume").await;
+    site.assert_replayed();
+    confirm_the_fix(&site).await;
+}
+
+async fn handler_that_does_both() {
+    let (mut site, error) = refused_in_a_pause("unparked-and-dropped").await;
+    assert_has(&error, &["\"Repair without a replay\""]);
+    for key in drop_or_correct_waiting_records(&mut site).await {
+        site.add_to_total(&key);
+    }
+    site.assert_right();
     confirm_the_fix(&site).await;
 }
 
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
 async fn without_parked_keys_each_kind_of_handler_has_its_case() {
-    tokio::join!(Box::pin(handler_that_counts()), Box::pin(handler_that_upserts()));
+    tokio::join!(
+        Box::pin(handler_that_counts()),
+        Box::pin(handler_that_upserts()),
+        Box::pin(handler_that_does_both())
+    );
 }

@@ -26,10 +26,10 @@ async fn overtaken_records_are_dropped_in_rounds(arn: &str, keys: u32, size: u32
 
     site.edit_with("/^[0-9]/d");
     for _ in 1..rounds {
-        let [_, error] = site.run("redrive --edit --apply", 1).await;
+        let [_, error] = site.run("redrive --edit --apply --out-of-order", 1).await;
         assert_has(&error, &["which the editor did not show", "repeat this command"]);
     }
-    site.notices("redrive --edit --apply").await;
+    site.notices("redrive --edit --apply --out-of-order").await;
     assert!(site.handled().copy.is_empty(), "{:?}", site.handled().copy);
 }
 

@@ -7,20 +7,24 @@ mod backfill;
 mod backups;
 mod counter;
 mod dead_letters;
+mod deleted_rows;
 mod deployment_log;
 mod emptied;
 mod filters;
 mod history;
 mod incomplete;
+mod late_records;
 mod leaving;
+mod ledger;
 mod listing;
 mod new_stream;
 mod operator;
 mod outage;
 mod oversized;
 mod overtaken;
-mod page;
+pub(super) mod page;
 mod parked;
+mod production;
 mod python;
 mod rebuilds;
 mod redrives;
@@ -38,3 +42,6 @@ mod wrong_deployments;
 
 /// How the tool refers to the rule in docs/handlers.md.
 const RULE: &str = "\"A handler that overwrites\"";
+
+/// How a dry run begins to say that the redrive would stop.
+const WOULD_STOP: &str = "--apply would be refused";

@@ -3,16 +3,14 @@
 use serde_json::{Value, json};
 
 use super::history::{History, Objection};
-use super::listing::waiting_records;
 use super::new_stream::commands;
-use super::operator::EXPIRED;
 use super::overtaken::drop_or_correct_waiting_records;
-use super::page::{Section, command_in};
+use super::page::{OMISSION, Section};
 use super::parked::assert_has;
 use super::shop::{Shop, cents, overwrite};
 use super::site::Site;
 use crate::moto_destinations::{bucket, queue};
-use crate::processes::{STREAM, secs};
+use crate::processes::STREAM;
 use crate::tool::SHARD;
 
 fn section() -> Section {
@@ -25,38 +23,37 @@ fn command_of_step(number: u32) -> String {
     command
 }
 
-/// Step 3, and the dry run of step 4. Returns the step's redrive and its rewind.
-///
-/// # Errors
-/// The standard error of the dry run, if the page says to stop there.
-async fn plan_the_rewind(site: &Site) -> Result<[String; 2], String> {
-    section().step(3).assert_says("note the time of the oldest one");
-    let [list, _] = site.run(&command_of_step(3), 0).await;
-    let oldest = waiting_records(&list).iter().map(|record| record.arrived_at).min().expect(&list);
-
-    let case = section().passage("**The handler only upserts or deletes", "**Any other handler");
-    case.assert_says("at least a minute before the oldest record from step 3");
-    let case = case.replace("2026-12-29T08:59:00Z", &(oldest - secs(60)).to_string());
-    let [dry_run, redrive, rewind] = case.commands().try_into().unwrap();
-
-    case.assert_says("refuses that time, or warns that records have expired, stop here");
-    let (code, [_, notices]) = site.attempt(&dry_run).await;
-    if code != Some(0) || notices.contains(EXPIRED) {
-        return Err(notices);
-    }
-    Ok([redrive, rewind])
+/// Step 3's redrive, and its example for a handler that only upserts or deletes.
+fn redrive_and_replay() -> [String; 2] {
+    section().whole_step(3).commands().try_into().unwrap()
 }
 
-/// The end of step 4, and step 5. Returns the rewind's standard error.
-async fn rewind_and_resume(site: &Site, rewind: &str) -> String {
-    let notices = site.notices_and_tick(rewind).await;
-    section().assert_says("None of the commands in between lifts your pause.");
+/// Types step 3's redrive, which must stop as the page shows. Returns its error.
+async fn stop_at_overtaken_records(site: &Site) -> String {
+    let [redrive, replay] = redrive_and_replay();
+    let before = site.handled();
+    let [_, error] = site.run(&redrive, 5).await;
+    assert_eq!(site.handled(), before);
+
+    section().replace("2026-12-29T08:59:50.918Z", OMISSION).assert_shows(&redrive, &error);
+    assert!(commands(&error).contains(&replay.as_str()), "{error}");
+    error
+}
+
+/// Step 3 for a handler that only upserts or deletes. Returns the standard error of its last command.
+async fn redrive_with_a_replay(site: &Site) -> String {
+    stop_at_overtaken_records(site).await;
+    let [_, replay] = redrive_and_replay();
+    site.notices_and_tick(&replay).await
+}
+
+/// Step 4, before which the operator's pause must still hold.
+async fn resume(site: &Site) {
     assert_has(&site.run("status", 0).await[0], &["PAUSED"]);
-    site.notices_and_tick(&command_of_step(5)).await;
-    notices
+    site.notices_and_tick(&command_of_step(4)).await;
 }
 
-/// A stack of *Before production* that does not park keys, with a stream that has a past.
+/// A stack of *Before production* that has a retry limit and does not park keys, with a stream that has a past.
 struct Outage {
     site: Site,
     history: History,
@@ -127,21 +124,23 @@ async fn overtaken_records_in_two_shards(destination: &str) {
     outage.pause().await;
 
     let site = &outage.site;
-    let [redrive, rewind] = plan_the_rewind(site).await.unwrap();
-    let note = "later records may have overtaken these";
-    section().assert_says(note);
-    assert_has(&site.notices_and_tick(&redrive).await, &[note]);
+    redrive_with_a_replay(site).await;
     let copy = site.handled().copy;
     assert_eq!((copy["a"], copy["b"], copy.get("kept")), (1, 1, None), "the old values are back");
 
-    rewind_and_resume(site, &rewind).await;
+    resume(site).await;
     outage.assert_repaired().await;
-    assert_eq!(site.handled().totals["before"], 1, "the replay must begin at the chosen time");
+    assert_eq!(
+        site.handled().totals["before"],
+        1,
+        "the replay must begin just before the oldest batch"
+    );
 }
 
+/// §replay-follows-redrive
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
-async fn redrive_and_rewind_leave_the_newest_values() {
+async fn redrive_with_a_replay_leaves_the_newest_values() {
     let queue = queue("outage-of-upserts").await;
     let bucket = bucket("outage-of-upserts").await;
     tokio::join!(
@@ -150,19 +149,40 @@ async fn redrive_and_rewind_leave_the_newest_values() {
     );
 }
 
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn first_help_gives_a_handler_that_counts_exact_totals() {
+    let mut outage = Outage::start(&queue("outage-of-counts").await.arn).await;
+    outage.give_up(3, [put("a", 1), put("b", 1)]).await;
+    outage.write_and_run(2, [put("a", 2), delete("b")]).await;
+    outage.pause().await;
+
+    let site = &outage.site;
+    let error = stop_at_overtaken_records(site).await;
+    let help = error.lines().find(|line| line.contains("only counts")).expect(&error);
+    site.notices_and_tick(commands(help)[0]).await;
+    resume(site).await;
+    assert_eq!(site.handled().totals, site.written().totals);
+    site.assert_nothing_waits().await;
+}
+
 /// The malformed record of `newest` is its key's last. That of `overtaken` has a later one.
 fn changes_with_malformed_records() -> [Value; 4] {
     [put("newest", 1), malformed("newest", 2), malformed("overtaken", 1), put("overtaken", 2)]
 }
 
-/// Follows the page's paragraph on `--edit`, after a replay that has reached the malformed originals.
+fn malformed_records() -> Section {
+    Section::of("repairs", "A malformed record in a replay")
+}
+
+/// Follows the page after a replay that has reached the malformed originals.
 async fn repair_the_replayed_originals(mut outage: Outage) {
-    let paragraph = section().passage("**If you have corrected a record", "**Any other handler");
-    paragraph.assert_says("its item goes back to an older value");
+    let paragraph = malformed_records();
+    paragraph.assert_says("its item may go back to an older value");
     assert_eq!(outage.site.handled().copy["newest"], 1);
     assert_has(&outage.site.run("status", 0).await[0], &["A REDRIVE"]);
 
-    paragraph.assert_says("Once the reader has caught up, follow [Overtaken records]");
+    paragraph.assert_says("Once the reader has caught up, [repair that record without a replay]");
     assert_eq!(drop_or_correct_waiting_records(&mut outage.site).await, ["overtaken"]);
     outage.assert_repaired().await;
 }
@@ -176,33 +196,33 @@ async fn edit_before_the_outage() {
     outage.give_up(2, [put("a", 1)]).await;
     outage.write_and_run(1, [put("a", 2)]).await;
     outage.pause().await;
-    let [redrive, rewind] = plan_the_rewind(&outage.site).await.unwrap();
-    outage.site.notices_and_tick(&redrive).await;
-    rewind_and_resume(&outage.site, &rewind).await;
+    redrive_with_a_replay(&outage.site).await;
+    resume(&outage.site).await;
     repair_the_replayed_originals(outage).await;
 }
 
-async fn edit_during_the_repair() {
-    let mut outage = Outage::start(&bucket("edited-in-the-repair").await.arn).await;
+async fn malformed_records_in_the_redrive() {
+    let mut outage = Outage::start(&bucket("malformed-in-the-redrive").await.arn).await;
     outage.give_up(2, [put("a", 1)]).await;
     outage.write_and_run(2, changes_with_malformed_records()).await;
     outage.write_and_run(1, [put("a", 2)]).await;
     outage.pause().await;
-    let [redrive, rewind] = plan_the_rewind(&outage.site).await.unwrap();
+    stop_at_overtaken_records(&outage.site).await;
 
-    section().assert_says("If a redrive's error suggests another command, run that one");
-    let [_, error] = outage.site.run(&redrive, 1).await;
-    let edit = commands(&error).into_iter().find(|it| it.contains("--edit")).expect(&error);
-    outage.site.edit_with("s/true/false/");
-    outage.site.notices_and_tick(edit).await;
-    rewind_and_resume(&outage.site, &rewind).await;
+    let [_, replay] = redrive_and_replay();
+    let page = malformed_records();
+    let option = page.code_after("stops at a malformed record,** add");
+    assert_has(&outage.site.run(&replay, 1).await[1], &[option]);
+    page.assert_says("and exits with 1. Do not repeat it, but resume the stream.");
+    outage.site.run(&format!("{replay} {option}"), 1).await;
+    resume(&outage.site).await;
     repair_the_replayed_originals(outage).await;
 }
 
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
-async fn edited_records_are_repaired_after_the_rewind() {
-    tokio::join!(Box::pin(edit_before_the_outage()), Box::pin(edit_during_the_repair()));
+async fn malformed_records_are_repaired_after_the_replay() {
+    tokio::join!(Box::pin(edit_before_the_outage()), Box::pin(malformed_records_in_the_redrive()));
 }
 
 #[tokio::test]
@@ -214,7 +234,8 @@ async fn expired_start_stops_the_steps_before_the_redrive() {
     outage.history.expire(&outage.site, Objection::Refusal).await;
     outage.pause().await;
 
-    assert_has(&plan_the_rewind(&outage.site).await.unwrap_err(), &[EXPIRED]);
+    let [_, replay] = redrive_and_replay();
+    assert_has(&outage.site.run(&replay, 5).await[1], &["expired", "\"Repair without a replay\""]);
     assert_eq!(outage.site.handled().copy["a"], 2);
 }
 
@@ -227,14 +248,13 @@ async fn parked_keys_are_released_within_the_pause() {
     outage.write_and_run(2, [put("a", 2), delete("b"), put("healthy", 1)]).await;
     outage.pause().await;
 
-    outage.site.notices(&command_of_step(3)).await;
-    let case =
-        section().passage("Run `leasehold --function order-counts redrive --apply --un", "\n");
-    section().assert_says("**The stack has `ParkFailingKeys=true`.** Run `leasehold");
-    outage.site.notices_and_tick(&command_in(case.code()).unwrap()).await;
+    let [redrive, _] = redrive_and_replay();
+    section().step(3).assert_says("Add `--unpark` if `status` says `PARKED`");
+    assert_has(&outage.site.run("status", 0).await[0], &["PARKED"]);
+    outage.site.notices_and_tick(&format!("{redrive} --unpark")).await;
     assert!(!outage.site.handled().copy.contains_key("in-the-pause"));
 
-    outage.site.notices_and_tick(&command_of_step(5)).await;
+    resume(&outage.site).await;
     outage.write_and_run(0, [put("a", 3)]).await;
     outage.assert_repaired().await;
     outage.site.assert_right();
@@ -255,12 +275,13 @@ async fn view_of_a_table_is_repaired_with_transactions() {
 
     let site = &shop.site;
     site.notices_and_tick(&command_of_step(1)).await;
-    let [redrive, rewind] = plan_the_rewind(site).await.unwrap();
-    site.notices_and_tick(&redrive).await;
+    let notices = redrive_with_a_replay(site).await;
     assert_eq!(shop.view().await["overtaken"], 1);
+    Section::of("repairs", "Overtaken records").assert_says("applied again, and asks once");
+    assert_has(&notices, &["AGAIN"]);
+    assert_eq!(notices.matches("[y/N]").count(), 1, "{notices}");
 
-    section().assert_says("With transactions, `reset` warns that records count twice.");
-    assert_has(&rewind_and_resume(site, &rewind).await.to_lowercase(), &["twice"]);
+    resume(site).await;
     assert_eq!(shop.view().await, [("missing".into(), 1), ("overtaken".into(), 2)].into());
     site.assert_nothing_waits().await;
 }

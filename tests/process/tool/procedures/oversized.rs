@@ -37,8 +37,8 @@ async fn skip_saves_a_large_record_in_a_file() {
     assert_has(&printed, &["too large for a message", "a file gets the skipped records"]);
     let file = printed.split_whitespace().find(|word| word.ends_with(".jsonl")).unwrap();
     site.reject(|_| false);
-    assert_has(&site.notices("redrive --apply").await, &["1 record applied"]);
-    site.notices(&format!("redrive --from {file} --apply")).await;
+    assert_has(&site.notices("redrive --apply --out-of-order").await, &["1 record applied"]);
+    site.notices(&format!("redrive --from {file} --apply --out-of-order")).await;
     site.assert_right();
 }
 
@@ -53,8 +53,8 @@ async fn bucket_takes_the_large_record_that_a_topic_could_not() {
     site.go_to_production(&bucket("large-records").await.arn);
     site.tick().await;
     site.reject(|_| false);
-    site.notices(&format!("redrive --from {} --apply", subscriber.arn)).await;
-    site.notices("redrive --apply").await;
+    site.notices(&format!("redrive --from {} --apply --out-of-order", subscriber.arn)).await;
+    site.notices("redrive --apply --out-of-order").await;
     site.assert_right();
 }
 
@@ -99,6 +99,6 @@ async fn message_without_a_payload_is_redriven_from_the_stream() {
     let until = format!("until {}", Timestamp::from_millis(arrived_at) + secs(24 * 3_600));
     assert_has(&site.notices("redrive").await, &["ONLY IN THE STREAM: 1 record", &until]);
     site.reject(|_| false);
-    site.notices("redrive --apply").await;
+    site.notices("redrive --apply --out-of-order").await;
     site.assert_right();
 }

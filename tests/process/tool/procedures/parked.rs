@@ -232,7 +232,7 @@ async fn unpark_refuses_what_could_leave_a_record() {
         (bucket, "--shard 0", "--shard"),
         (bucket, "--skip 1", "--skip"),
         (bucket, "--handler jsonl:moved", "only moves them"),
-        ("arn:aws:sqs:us-east-1:123456789012:failed", "--yes", "\"Overtaken records\""),
+        ("arn:aws:sqs:us-east-1:123456789012:failed", "--yes", "no key is parked"),
         ("arn:aws:sns:us-east-1:123456789012:failed.fifo", "--yes", "--from QUEUE"),
     ];
     for (destination, options, part) in refusals {

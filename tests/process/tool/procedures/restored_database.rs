@@ -15,13 +15,15 @@ fn section() -> Section {
     Section::of("wrong-data", "A restored database")
 }
 
-/// Adds the option that the page gives to every redrive.
+/// Adds the options that the page gives to every redrive, unless `redrive` has them.
 fn after_a_restore(redrive: &str) -> String {
     let rule = section().passage("**Give `", "\n");
     rule.assert_says(
         "to every redrive of records that were given up or skipped before the restore",
     );
-    format!("{redrive} {}", rule.code())
+    let options = [rule.code(), rule.code_after("` and")];
+    let missing = options.into_iter().filter(|option| !redrive.contains(option));
+    missing.fold(redrive.to_owned(), |command, option| format!("{command} {option}"))
 }
 
 /// *Replay*, from a minute before the records of this age.
@@ -64,7 +66,7 @@ async fn handler_that_counts_with_stored_ids(in_a_queue: bool) {
     };
     write_and_run(&mut site, "a", 1, 3).await;
     let backup = site.back_up_database();
-    site.notices(&redrive_file).await;
+    site.notices(&format!("{redrive_file} --out-of-order")).await;
     write_and_run(&mut site, "a", 2, 1).await;
     site.assert_right();
 
@@ -105,7 +107,7 @@ async fn replay_of_upserts_passes_the_marks() {
     write_and_run(&mut site, "before", 1, 5).await;
     let backup = site.back_up_database();
     skip_a_record(&mut site, 2).await;
-    site.notices(&format!("redrive --from {FILE} --apply")).await;
+    site.notices(&format!("redrive --from {FILE} --apply --out-of-order")).await;
     write_and_run(&mut site, "waiting", 2, 1).await;
 
     site.notices("pause --wait").await;
