@@ -5,13 +5,11 @@ The stack is the deployment guide's, with a dead-letter queue and without transa
 """
 
 import json
-import re
 import time
-from datetime import datetime, timedelta
 from pathlib import Path
 
-from emulator import manual, orders
-from on_call import INCIDENT_SECTIONS, OnCall, replaced
+from emulator import orders
+from on_call import INCIDENT_SECTIONS, OnCall
 from scenario import Scenario
 from terminal import PROMPT, REPEAT_SECONDS, Terminal
 
@@ -21,7 +19,6 @@ HANDLER_SOURCE = Path(__file__).with_name("unreliable_handler.py")
 BACKLOG_AGE_SECONDS = 5 * 60 + 15
 # The slow handler needs minutes for these, one at a time, so that `status` cannot miss the lag.
 BACKLOG = [f"sugar={price}" for price in range(40)]
-TIME = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d"
 
 
 class Incidents(Scenario):
@@ -35,6 +32,7 @@ class Incidents(Scenario):
             self.raise_and_lower_the_timeout()
             self.grant_a_denied_action()
             self.repair_prices_after_an_outage()
+            self.repair_an_overtaken_price()
             self.wait_for_a_backlog(backlog_at)
             self.assertEqual(self.operator.left, [], "no test types these commands")
 
@@ -50,6 +48,9 @@ class Incidents(Scenario):
         self.outputs = self.aws.outputs(orders.STREAM_STACK)
         self.shell = Terminal(self.aws.folder, self.aws.environment, self.aws.logs, self.aws.check)
         self.operator = OnCall(self.aws, self.shell, orders.STREAM_STACK, INCIDENT_SECTIONS)
+        checking = OnCall(self.aws, self.shell, orders.STREAM_STACK, ["operations#the-health-check"])
+        look_up_the_reader, self.check = checking.take("operations#the-health-check")
+        self.shell.follow(look_up_the_reader)
         self.aws.wait_for("a held shard", self.owner, poll_seconds=REPEAT_SECONDS)
 
     def raise_and_lower_the_timeout(self) -> None:
@@ -100,31 +101,22 @@ class Incidents(Scenario):
         """One price is given up and then overtaken by a newer one. Another waits in the stream."""
         self.aws.step("the handler is broken, and then its database is down")
         section = "operations#the-handler-is-broken-or-its-database-is-down"
-        self.set_the_handlers_condition("broken")
-        self.put("tea=2")
-        self.aws.wait_for("the price to be given up", lambda: self.has_logged("records_given_up"))
-        self.set_the_handlers_condition("healthy")
-        self.put_and_wait("tea=3")
+        self.give_up_and_overtake("tea=2", "tea=3")
         self.set_the_handlers_condition("down")
         self.put("coffee=4")
 
         self.operator.follow(section, through="status")
-        printed = self.operator.follow(section, through="describe-stacks")
-        parameters = {line.split()[0]: line.split()[1:] for line in printed.splitlines()}
-        expected = {"OnFailure": [self.queue], "MaximumRecordAgeInSeconds": ["-1"], "ParkFailingKeys": ["false"]}
-        self.assertEqual(parameters, expected | {"TransactionTables": []})
-
         self.operator.follow(section, through="pause")
         self.set_the_handlers_condition("healthy")
-        [record] = (line for line in self.operator.follow(section, through="--records").splitlines() if "tea=2" in line)
-        start = datetime.fromisoformat(re.findall(TIME, record)[0]) - timedelta(minutes=1)
+        printed = self.operator.follow("repairs#an-outage-with-an-age-limit-or-discard")
+        parameters = dict(line.split() for line in printed.splitlines())
+        self.assertEqual(parameters, {"OnFailure": self.queue, "MaximumRecordAgeInSeconds": "-1"})
 
-        dry_run, repair, resume = self.operator.take(section)
-        [shown] = re.findall(TIME, dry_run.command)
-        self.assertNotIn("expired", self.operator.type(replaced(dry_run, {shown: start.isoformat()})))
-        printed = self.operator.type(replaced(repair, {shown: start.isoformat()}))
-        self.assertIn("later records may have overtaken these", printed)
-        self.assertNotIn(PROMPT, printed)
+        refusal = self.operator.follow(section, through="redrive", exit_code=5)
+        self.assertEqual(self.prices()["tea"], "3")
+        replay, resume = self.operator.take(section)
+        self.assertIn(f"`{replay.command}`", refusal)
+        self.assertNotIn(PROMPT, self.operator.type(replay))
         self.assertEqual(self.prices()["tea"], "2", "the redrive brings the old price back until the replay")
         self.assert_the_health_check_gives(6)
 
@@ -133,6 +125,26 @@ class Incidents(Scenario):
         self.aws.wait_for("the waiting record", lambda: "coffee=4" in self.received())
         self.assertEqual(self.prices(), {"sugar": "39", "milk": "1", "tea": "3", "coffee": "4"})
         self.wait_until_healthy()
+
+    def repair_an_overtaken_price(self) -> None:
+        self.aws.step("one chain of commands repairs an overtaken price")
+        self.give_up_and_overtake("tea=5", "tea=6")
+        earlier = len(self.received())
+        self.assertNotIn(PROMPT, self.operator.follow("repairs#overtaken-records"))
+        self.tick()
+
+        self.aws.wait_for("the newer price again", lambda: "tea=6" in self.received()[earlier:])
+        self.assertEqual(self.received()[earlier], "tea=5")
+        self.assertEqual(self.prices(), {"sugar": "39", "milk": "1", "tea": "6", "coffee": "4"})
+        self.wait_until_healthy()
+
+    def give_up_and_overtake(self, price: str, newer: str) -> None:
+        earlier = self.count("records_given_up")
+        self.set_the_handlers_condition("broken")
+        self.put(price)
+        self.aws.wait_for("the price to be given up", lambda: self.count("records_given_up") > earlier)
+        self.set_the_handlers_condition("healthy")
+        self.put_and_wait(newer)
 
     def wait_for_a_backlog(self, backlog_at: float) -> None:
         self.aws.step("a replay leaves the reader behind")
@@ -148,8 +160,8 @@ class Incidents(Scenario):
 
         self.set_the_handlers_condition("healthy")
         self.wait_until_healthy()
-        self.aws.wait_for("the last record", lambda: "coffee=4" in self.received()[earlier:])
-        self.assertEqual(self.received()[earlier:], [*BACKLOG, "milk=1", "tea=2", "tea=3", "coffee=4"])
+        self.aws.wait_for("the last record", lambda: "tea=6" in self.received()[earlier:])
+        self.assertEqual(self.received()[earlier:], [*BACKLOG, "milk=1", "tea=2", "tea=3", "coffee=4", "tea=5", "tea=6"])
 
     def assert_the_health_check_gives(self, exit_code: int) -> None:
         self.assertEqual(self.health_check(), exit_code)
@@ -158,8 +170,7 @@ class Incidents(Scenario):
         self.aws.wait_for("the health check to pass", lambda: self.health_check() == 0, poll_seconds=REPEAT_SECONDS)
 
     def health_check(self) -> int:
-        [check] = manual.block_with("docs/operations.md", "--exit-code")
-        return int(self.shell.run(f"{check.replace('order-counts', orders.STREAM_STACK)}; echo $?").split()[-1])
+        return int(self.shell.run(f"{self.check.command}; echo $?").split()[-1])
 
     def set_the_handlers_condition(self, condition: str) -> None:
         self.aws.client("lambda").update_function_configuration(
@@ -182,8 +193,8 @@ class Incidents(Scenario):
         """Saves the wait for the schedule."""
         self.aws.client("lambda").invoke(FunctionName=self.outputs["FunctionName"], InvocationType="Event")
 
-    def has_logged(self, event: str) -> bool:
-        return any(f'"event":"{event}"' in line for line in self.aws.log_messages(self.outputs["LogGroupName"]))
+    def count(self, event: str) -> int:
+        return sum(f'"event":"{event}"' in line for line in self.aws.log_messages(self.outputs["LogGroupName"]))
 
     def put(self, price: str) -> None:
         self.aws.client("kinesis").put_record(StreamName="orders", PartitionKey=price.partition("=")[0], Data=price)

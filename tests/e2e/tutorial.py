@@ -101,7 +101,7 @@ class Tutorial(Scenario):
         later = self.aws.client("kinesis").put_record(StreamName="orders", PartitionKey="tea", Data=data)
         self.aws.wait_for(
             "the later order to be handled",
-            lambda: shard()["checkpoint"] == later["SequenceNumber"],
+            lambda: int(shard()["checkpoint"]) == int(later["SequenceNumber"]),
             poll_seconds=REPEAT_SECONDS,
         )
         owner = shard()["owner"]
