@@ -2,10 +2,13 @@
 
 use super::context::OwnRow;
 use super::{StreamContext, ToolError};
-use crate::lease::{OwnerId, PAUSED, Value};
+use crate::lease::{OwnerId, PAUSED, Value, deleted_row};
 
 /// Separates the state from the id of the editing command.
 const BY: &str = " by ";
+
+/// Separates that id from the reason of the pause that the edit has found. Earlier releases take both for the id.
+const BECAUSE: &str = ", because ";
 
 /// How the id of a `redrive --unpark` begins.
 pub(super) const UNPARK: &str = "unpark";
@@ -20,18 +23,28 @@ pub(super) struct Pause {
     /// The command that last began an edit during the pause. That command may have crashed, so a later one replaces
     /// it. Only the named command may write rows and end the pause.
     pub(super) editor: Option<OwnerId>,
+    /// The text with which a run has paused the stream for a deleted row (§deleted-row-pauses). It outlasts an edit,
+    /// because that may give only some of the shards a position.
+    pub(super) deleted_row: Option<String>,
 }
 
 impl Pause {
     pub(super) fn of(own: &OwnRow) -> Self {
-        let (text, editor) = split(own.attributes.get(PAUSED));
+        let stored = match own.attributes.get(PAUSED) {
+            Some(Value::Text(text)) => text.as_str(),
+            _ => "",
+        };
+        let (text, edit) = split(stored, BY);
+        let (editor, reason) = edit.map(|edit| split(edit, BECAUSE)).unzip();
+        let reason =
+            if deleted_row::has_paused(&own.attributes) { Some(stored) } else { reason.flatten() };
         let editing = [PauseState::Editing, PauseState::EditingPaused];
-        let state = match editing.into_iter().find(|state| state.text() == text) {
+        let state = match editing.into_iter().find(|state| state.text() == Some(text)) {
             Some(state) => state,
             None if own.row.is_paused() => PauseState::Paused,
             None => PauseState::Running,
         };
-        Self { state, editor }
+        Self { state, editor: editor.map(Into::into), deleted_row: reason.map(str::to_owned) }
     }
 
     pub(super) fn is_by(&self, editor: &OwnerId) -> bool {
@@ -51,19 +64,19 @@ impl Pause {
     /// The value to store, or `None` if the stream runs.
     pub(super) fn text(&self) -> Option<String> {
         let state = self.state.text()?;
-        Some(match &self.editor {
-            Some(editor) if self.state.is_editing() => format!("{state}{BY}{editor}"),
-            _ => state.to_owned(),
+        let editor = if self.state.is_editing() { self.editor.as_ref() } else { None };
+        Some(match (editor, &self.deleted_row) {
+            (Some(editor), Some(reason)) => format!("{state}{BY}{editor}{BECAUSE}{reason}"),
+            (Some(editor), None) => format!("{state}{BY}{editor}"),
+            (None, Some(reason)) => reason.clone(),
+            (None, None) => state.to_owned(),
         })
     }
 }
 
-fn split(paused: Option<&Value>) -> (Option<&str>, Option<OwnerId>) {
-    let Some(Value::Text(text)) = paused else { return (None, None) };
-    match text.split_once(BY) {
-        Some((state, editor)) => (Some(state), Some(editor.into())),
-        None => (Some(text), None),
-    }
+/// The text before `separator`, and the text after it if there is one.
+fn split<'a>(text: &'a str, separator: &str) -> (&'a str, Option<&'a str>) {
+    text.split_once(separator).map_or((text, None), |(before, after)| (before, Some(after)))
 }
 
 /// The state of a pause. A run treats all but `Running` alike.

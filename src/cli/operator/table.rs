@@ -7,7 +7,7 @@ use aws_config::SdkConfig;
 use aws_sdk_dynamodb::Client;
 use aws_sdk_dynamodb::types::AttributeValue;
 
-use super::context::{RowScan, ScanLimit, ScannedRows};
+use super::context::{Consistency, RowScan, ScannedRows};
 use super::survey::Recreation;
 use super::{Exit, ToolError, in_region};
 use crate::lease::{Checkpoint, LeaseKey, row_of_item};
@@ -114,9 +114,13 @@ impl RawTable {
 
 #[async_trait]
 impl RowScan for RawTable {
-    async fn rows_with(&self, prefix: &str, limit: ScanLimit) -> Result<ScannedRows, ToolError> {
-        let mut request =
-            self.client.scan().table_name(&self.name).consistent_read(limit == ScanLimit::Whole);
+    async fn rows_with(
+        &self,
+        prefix: &str,
+        consistency: Consistency,
+    ) -> Result<ScannedRows, ToolError> {
+        let is_strong = consistency == Consistency::Strong;
+        let mut request = self.client.scan().table_name(&self.name).consistent_read(is_strong);
         // DynamoDB allows no empty value for a key.
         if !prefix.is_empty() {
             request = request
@@ -126,17 +130,11 @@ impl RowScan for RawTable {
         let failed =
             |error| ToolError::of_call("dynamodb:Scan", format!("table {}", self.name), &error);
         let mut pages = request.into_paginator().send();
-        let mut found = ScannedRows::default();
-        let mut read = 0;
+        let mut found = ScannedRows::new();
         while let Some(page) = pages.try_next().await.map_err(failed)? {
             for item in page.items() {
                 let key = item.get("lease_key").and_then(|key| key.as_s().ok());
-                found.rows.extend(key.map(|key| (key.clone(), row_of_item(item))));
-            }
-            read += 1;
-            if limit == ScanLimit::Pages(read) {
-                found.is_cut_short = page.last_evaluated_key.is_some();
-                break;
+                found.extend(key.map(|key| (key.clone(), row_of_item(item))));
             }
         }
         Ok(found)

@@ -3,7 +3,7 @@
 use crate::cli::operator::moves::Move;
 use crate::cli::operator::owed::{Owed, OwedBatch, exclude_expired};
 use crate::cli::operator::survey::Survey;
-use crate::cli::operator::{ScanLimit, StreamContext, ToolError, receipts};
+use crate::cli::operator::{StreamContext, ToolError, receipts};
 use crate::cli::output::text::{count, short_shard, with_progress};
 use crate::lease::receipt::rewinds::Coverage;
 
@@ -14,7 +14,7 @@ const REDRIVE_FIRST: &str =
     "run `leasehold redrive --apply` first (with --from for a skipped file)";
 
 async fn read(context: &StreamContext) -> Result<Owed, ToolError> {
-    let reading = Owed::read(context, ScanLimit::Whole);
+    let reading = Owed::read(context);
     with_progress("Looking for records that await a redrive", reading).await
 }
 

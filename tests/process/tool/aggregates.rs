@@ -131,7 +131,7 @@ async fn skip_inside_an_aggregate(settings: &[(&str, &str)]) -> (String, Vec<Str
     assert_eq!(positions["shards"][SHARD]["partial"], Value::Null);
 
     is_fixed.store(true, Ordering::SeqCst);
-    tool.ok(&format!("redrive --from {file} --apply")).await;
+    tool.ok(&format!("redrive --from {file} --apply --out-of-order")).await;
     let counts = world.dynamo.items("counts").await;
     (printed, counts.iter().map(|item| item["n"].as_n().unwrap().clone()).collect())
 }

@@ -10,6 +10,8 @@ use super::health::Probe;
 use super::*;
 use crate::processes::{binary, secs, set_page_size};
 
+const REDRIVE: &str = "redrive --from skipped.jsonl --apply --out-of-order";
+
 /// `not json` in base64.
 const NOT_JSON: &str = "bm90IGpzb24=";
 
@@ -88,14 +90,13 @@ async fn a_blocked_shard_is_inspected_skipped_and_redriven_without_loss() {
         assert!(!shown("status", 0).await.contains("blocked"));
         probe.assert_has("awaits_redrive", "100 records AWAIT A REDRIVE").await;
         tool.fails("skip 0", 5, "not blocked").await;
-        assert!(shown("redrive --from skipped.jsonl --apply", 1).await.contains("--keep-going"));
-        let text =
-            shown("redrive --from skipped.jsonl --apply --keep-going --kept bad.jsonl", 1).await;
+        assert!(shown(REDRIVE, 1).await.contains("--keep-going"));
+        let text = shown(&format!("{REDRIVE} --keep-going --kept bad.jsonl"), 1).await;
         assert!(text.contains(&format!("failed: the record {} of", all[16])), "{text}");
         assert!(text.contains("99 records applied, 1 failed (saved in \"bad.jsonl\")\n"), "{text}");
         probe.assert_has("awaits_redrive", "1 record AWAITS A REDRIVE").await;
-        let text = shown("redrive --from skipped.jsonl --apply", 5).await;
-        assert!(text.contains("has 99 marked records"), "{text}");
+        let text = shown(REDRIVE, 5).await;
+        assert!(text.contains("99 marked records"), "{text}");
         let kept = shown("redrive --from bad.jsonl --records", 0).await;
         assert!(kept.contains("  not json\n") && kept.contains("1 batch with 1 record"), "{kept}");
     };

@@ -222,8 +222,10 @@ async fn a_mappings_batch_is_read_from_the_stream_that_it_names() {
     });
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, document.to_string()).unwrap();
-    let line =
-        format!("redrive --from {} --include-mapping --apply --yes -- cat", file.path().display());
+    let line = format!(
+        "redrive --from {} --include-mapping --apply --yes --out-of-order -- cat",
+        file.path().display()
+    );
     let event = tool.ok(&line).await;
     let source = format!(r#""eventSourceARN":"{}""#, table.stream_arn());
     assert!(event.contains("alice") && event.contains(&source), "{event}");
@@ -413,7 +415,7 @@ async fn a_blocking_change_is_inspected_skipped_and_redriven() {
         );
         *is_fixed.lock().unwrap() = true;
         events.lock().unwrap().truncate(1);
-        tool.ok(&format!("redrive --from {file} --apply")).await;
+        tool.ok(&format!("redrive --from {file} --apply --out-of-order")).await;
     };
     tokio::select! {
         ended = function.invoke(Invocation::default().within(secs(900))) => panic!("the run ended early: {ended:?}"),

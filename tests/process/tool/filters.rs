@@ -58,7 +58,7 @@ impl Site {
     /// The exit code and the messages of a redrive, which writes its files to the site's directory.
     async fn redrive(&self, tool: &Tool, options: &str) -> (i32, String) {
         let line = format!(
-            "redrive --from {} --handler lambda:totals --apply --yes {options}",
+            "redrive --from {} --handler lambda:totals --apply --yes --out-of-order {options}",
             self.file()
         );
         let mut command = tool.command(line.trim());
@@ -98,7 +98,9 @@ async fn skip_that_ends_on_an_excluded_record_is_redriven_without_a_stop() {
     assert!(notices.contains("the first of 3 blocking records"), "{notices}");
     let parking = site.tool.clone().with("LEASEHOLD_PARK_FAILING_KEYS", true);
     let parking = parking.with("LEASEHOLD_ON_FAILURE", "arn:aws:sqs:us-east-1:123456789012:failed");
+    parking.ok("pause").await;
     parking.ok(&format!("redrive --from {} --handler lambda:totals --apply", site.file())).await;
+    parking.ok("resume").await;
     assert_eq!(site.delivered(), [r#"{"n":1}"#]);
     assert_eq!(handled(&site.world).await.len(), 2, "the reader gets the excluded record again");
 }
@@ -172,8 +174,10 @@ async fn redrive_keeps_the_record_if_a_rust_handler_may_filter_in_its_code() {
         axum::Router::new().fallback(move || std::future::ready(configuration.to_string()));
     let tool = site.tool.clone().with("AWS_ENDPOINT_URL_LAMBDA", serve(lambda).await);
 
-    let line =
-        format!("--function reader redrive --from {} --apply --yes -- /bin/cat", site.file());
+    let line = format!(
+        "--function reader redrive --from {} --apply --yes --out-of-order -- /bin/cat",
+        site.file()
+    );
     let mut command = tool.command(&line);
     command.current_dir(site.directory.path());
     let output = wait::output(command).await;

@@ -130,6 +130,7 @@ async fn redrive_stops_at_a_key_whose_lane_has_gone_on() {
     let site = Site::blocked().await;
     let tool = Tool::of(&site.world).with("LEASEHOLD_PARK_FAILING_KEYS", true);
     let tool = tool.with("LEASEHOLD_ON_FAILURE", "arn:aws:sqs:us-east-1:123456789012:unused");
+    tool.ok("pause").await;
     for (key, code) in [("b", 5), ("x", 0)] {
         let mut batch = redrive::failed(&site.world, 0, &[1]);
         let sequence = site.sequences[1].parse().unwrap();

@@ -83,7 +83,7 @@ async fn redrive_outlasts_a_stalled_request() {
 
     let target = Target::start(|_| Reply::raw("null")).await;
     let tool = Tool::of(&world).with("LEASEHOLD_HANDLER", "lambda:worker");
-    let line = format!("redrive --from {} --apply --yes", file.display());
+    let line = format!("redrive --from {} --apply --yes --out-of-order", file.display());
     outlasting_a_stall(&tool, &line, &StallingRelay::start(&target.url())).await;
     assert_eq!(target.calls(), 1);
 }

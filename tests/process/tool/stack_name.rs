@@ -88,6 +88,22 @@ async fn denied_listing_is_still_not_found_and_names_the_permission() {
     tool.ok("--function named status").await;
 }
 
+#[tokio::test]
+async fn throttled_search_fails_without_blaming_the_name() {
+    let world = world(1).await;
+    let throttle = async || error(StatusCode::TOO_MANY_REQUESTS, "TooManyRequestsException");
+    let tool = tool(&world, Router::new().fallback(throttle)).await;
+    let search = async |stack: &str| {
+        let [_, error] = tool.run(&format!("--function {stack} status --exit-code"), 1).await;
+        assert!(error.contains(&format!("the function of a stack {stack} failed")), "{error}");
+        assert!(error.contains("give --function the function's name"), "{error}");
+        assert!(!error.contains("not found") && !error.contains("not allowed"), "{error}");
+    };
+    // No function has the first name, and the call for the second is denied.
+    tokio::join!(search("reader"), search("reader-2"));
+    tool.ok("--function reader-Function-d1 status").await;
+}
+
 /// The error for the stack `shop`, in a region with these functions.
 async fn error_among(world: &World, functions: Vec<Value>) -> String {
     let listing = async move || Json(json!({ "Functions": functions }));

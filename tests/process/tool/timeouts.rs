@@ -79,7 +79,7 @@ async fn redrive_kills_a_call_only_without_progress() {
     tool.ok(&format!("{DRAIN} --retries 0 --on-failure {failed} -- /bin/sh -c false")).await;
     assert_only_the_hang_is_retried(
         &tool,
-        &format!("redrive --from {failed} --apply --keep-going"),
+        &format!("redrive --from {failed} --apply --keep-going --out-of-order"),
     )
     .await;
 }

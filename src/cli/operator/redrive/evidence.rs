@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::worklist::Worklist;
+use crate::cli::operator::context::Consistency;
 use crate::cli::operator::receipts::Decoded;
 use crate::cli::operator::seek::{self, Oldest};
-use crate::cli::operator::{Exit, ScanLimit, StreamContext, ToolError, receipts};
+use crate::cli::operator::{Exit, StreamContext, ToolError, receipts};
 use crate::lease::receipt::range::RecordRange;
 use crate::lease::receipt::rewinds::{GivenUpAt, Rewind};
 use crate::lease::receipt::{Issue, RECEIPT_PREFIX, Receipt};
@@ -32,9 +33,9 @@ pub(super) async fn scan_receipts(
     context: &StreamContext,
     prefix: &LeaseKey,
 ) -> Result<BTreeMap<String, Attributes>, ToolError> {
-    match context.scan.rows_with(prefix.as_str(), ScanLimit::Whole).await {
+    match context.scan.rows_with(prefix.as_str(), Consistency::Strong).await {
         Err(error) if error.exit == Exit::Denied => Ok(BTreeMap::new()),
-        scanned => Ok(scanned?.rows),
+        scanned => scanned,
     }
 }
 

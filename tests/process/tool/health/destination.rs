@@ -44,7 +44,7 @@ async fn shows_until_redriven(destination: &str, expected: &str) {
 
     // This finds the batch only if `status` has hidden nothing.
     is_fixed.store(true, Ordering::SeqCst);
-    tool.ok("redrive --apply --yes").await;
+    tool.ok("redrive --apply --out-of-order").await;
     probe.assert_healthy().await;
 }
 
@@ -158,24 +158,6 @@ async fn denied_scan_is_only_a_note_without_transactions() {
 
     let tool = with_queue_of(Tool::of(&world), 1).await;
     assert_eq!(kinds(&Probe::new(&tool, "").json().await), ["awaits_redrive"]);
-}
-
-#[tokio::test]
-async fn search_that_was_cut_short_is_only_a_note() {
-    let world = world(1).await;
-    handled(&world).await;
-    // The SDK stops at a key that repeats.
-    let pages = AtomicUsize::new(0);
-    let endless = move |reply: &mut Value| {
-        let key = format!("page {}", pages.fetch_add(1, Ordering::SeqCst));
-        reply["LastEvaluatedKey"] = json!({ "lease_key": { "S": key } });
-    };
-    world.dynamo_proxy.rule(Rule::on("Scan").change_reply(endless));
-
-    let plain = Tool::of(&world);
-    for tool in [plain.clone().with("LEASEHOLD_TRANSACTION_TABLES", "totals"), plain] {
-        assert_only_notes(&tool, "too large to search all of it; `leasehold clean` may help").await;
-    }
 }
 
 #[tokio::test]

@@ -110,7 +110,8 @@ async fn short_failures_of_the_handler_and_of_reads() {
     })
     .await;
     let function = reader_of(&world, &target).spawn().await;
-    let probe = Probe::of(&world);
+    // Without the reader's destination, the probe could not rule out that failing batches are given up.
+    let probe = Probe::new(&with_queue_of(Tool::of(&world), 0).await, "");
     let events = async {
         begin_run(&function, "run");
         let records = Producer::new(world.kinesis.client(), STREAM).put(1).await;

@@ -9,7 +9,7 @@ use leasehold_testkit::target::Reply;
 use super::*;
 
 /// Sets a member of a map in the shard's row.
-async fn edit_member(world: &World, map: &str, member: &str, value: AttributeValue) {
+pub(super) async fn edit_member(world: &World, map: &str, member: &str, value: AttributeValue) {
     let row = world.dynamo.row(TABLE, &row_key(SHARD)).await.unwrap();
     let mut members = row[map].as_m().unwrap().clone();
     members.insert(member.to_owned(), value);
@@ -46,13 +46,13 @@ async fn blocked_world() -> World {
 #[tokio::test]
 async fn blockage_is_shown_at_once_but_is_a_problem_after_a_minute() {
     let world = blocked_world().await;
-    let probe = Probe::of(&world);
+    let probe = Probe::new(&with_queue_of(Tool::of(&world), 0).await, "");
     probe.assert_healthy().await;
     let text = probe.tool.ok("status --exit-code").await;
     assert!(text.contains("1 shard BLOCKED: see `leasehold inspect 0`"), "{text}");
 
     edit_member(&world, "blocked", "since", seconds_ago(62)).await;
-    probe.assert_has("blocked", "Shard 0: KeyError: 'total'").await;
+    assert!(probe.text().await.contains("Shard 0: KeyError: 'total'"));
     probe.assert_has("blocked", r#""A poison record blocks a shard" in docs/operations.md"#).await;
 }
 

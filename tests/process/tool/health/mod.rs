@@ -3,6 +3,8 @@
 //! The kinds that need much preparation are checked where that is done, with [`Probe`]: `backfill`, `incomplete_view`,
 //! `other_function`, `pending`, and `awaits_redrive` with receipts.
 
+mod age_limit;
+mod deleted_rows;
 mod destination;
 mod facts;
 mod failing_runs;
@@ -10,19 +12,20 @@ mod gaps;
 mod healthy;
 mod lasting;
 mod measured;
+mod monitoring;
 mod problems;
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use aws_sdk_dynamodb::types::AttributeValue::{self, N};
 use leasehold_testkit::function::{Builder, Function};
-use leasehold_testkit::target::Target;
+use leasehold_testkit::target::{Reply, Target};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::reader_settings::for_function_at;
 use super::*;
-use crate::processes::{binary, holders, now_ms, secs};
+use crate::processes::{LONG_MARGIN, binary, holders, now_ms, secs};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -122,6 +125,64 @@ fn reader_of(world: &World, target: &Target) -> Builder {
     reader(world)
         .env("LEASEHOLD_HANDLER", "lambda:handler")
         .env("AWS_ENDPOINT_URL_LAMBDA", target.url())
+}
+
+/// A handler function that notes the records on which it succeeds.
+struct Handler {
+    target: Target,
+    state: Arc<Mutex<HandlerState>>,
+}
+
+#[derive(Default)]
+struct HandlerState {
+    /// The type and the message of the error with which each call fails.
+    error: Option<(String, String)>,
+    arrived: Vec<String>,
+}
+
+impl Handler {
+    async fn start() -> Self {
+        let state = Arc::<Mutex<HandlerState>>::default();
+        let shared = state.clone();
+        let handle = move |event: Value| {
+            let mut state = shared.lock().unwrap();
+            if let Some((kind, message)) = &state.error {
+                return Reply::function_error(kind, message);
+            }
+            for record in event["Records"].as_array().unwrap() {
+                state.arrived.push(record["kinesis"]["sequenceNumber"].as_str().unwrap().into());
+            }
+            Reply::ok(Value::Null)
+        };
+        Self { target: Target::start(handle).await, state }
+    }
+
+    fn fail_with(&self, kind: &str, message: &str) {
+        self.state.lock().unwrap().error = Some((kind.to_owned(), message.to_owned()));
+    }
+
+    fn fix(&self) {
+        self.state.lock().unwrap().error = None;
+    }
+
+    fn take_arrived(&self) -> Vec<String> {
+        std::mem::take(&mut self.state.lock().unwrap().arrived)
+    }
+
+    fn reader(&self, world: &World) -> Builder {
+        reader_of(world, &self.target).envs([LONG_MARGIN])
+    }
+
+    fn tool(&self, world: &World) -> Tool {
+        let tool = Tool::of(world).with("LEASEHOLD_HANDLER", "lambda:handler");
+        tool.with("AWS_ENDPOINT_URL_LAMBDA", self.target.url())
+    }
+
+    /// Lets a reader with these `settings` catch up, and returns the sequence numbers that have arrived.
+    async fn run(&self, world: &World, settings: &[(&str, &str)]) -> Vec<String> {
+        catch_up(&self.reader(world).envs(settings.iter().copied()).spawn().await).await.unwrap();
+        self.take_arrived()
+    }
 }
 
 /// Starts a run that outlasts the test.

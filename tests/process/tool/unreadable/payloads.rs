@@ -50,7 +50,7 @@ async fn filtered(payloads: &[Vec<u8>], check_code: i32) -> [Vec<Vec<u8>>; 2] {
     let mut redriven = Vec::new();
     if !documents.is_empty() {
         assert!(documents.lines().all(|it| it.contains("remove Filter")), "{documents}");
-        let redrive = format!("redrive --from {} --apply --yes", file.display());
+        let redrive = format!("redrive --from {} --apply --yes --out-of-order", file.display());
         redriven = delivered(&tool.with(FILTER, ""), &redrive).await;
     }
     [handled, redriven].map(|records| records.iter().map(payload).collect())
