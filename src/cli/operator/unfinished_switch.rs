@@ -18,25 +18,27 @@ pub(crate) async fn require_no_unfinished_switch(
 
     // A backfill marks its view as incomplete before it moves. Only the rows show a reset whose pause has no `switch` id,
     // because that pause was stored without one, or a backfill has taken it over.
-    let remedy = if is_switching_from(context, survey).await? {
+    let remedies = if is_switching_from(context, survey).await? {
         // `--unpark` needs its own pause, and cannot take over that of the reset.
         let can_unpark = false;
-        format!(
-            "let that reset finish; if it has stopped, {}, because the reset FORGETS any parked keys, and only then \
-             run it again",
+        let after_stop = format!(
+            "if it has stopped, {}, because the reset FORGETS any parked keys, and only then run it again",
             redrive_step(can_unpark)
-        )
+        );
+        ["if that reset is still running, let it finish".to_owned(), after_stop]
     } else if survey.may_have_lost_rows()
         || backfill::read_row(context).await?.incomplete_since().is_some()
     {
-        "let that command finish, or rebuild the view with `leasehold backfill --apply`".to_owned()
+        ["let that command finish", "or rebuild the view with `leasehold backfill --apply`"]
+            .map(str::to_owned)
     } else {
         return Ok(());
     };
-    let text = format!(
-        "a reset or a backfill of {} is under way or was interrupted, and may have deleted the checkpoints of the \
-         table's previous stream, so the stream stays paused: {remedy}",
-        context.stream_key()
+
+    let key = context.stream_key();
+    let text = format!("a reset or a backfill of {key} is under way or was interrupted");
+    let error = ToolError::new(Exit::Refused, text).note(
+        "that command may have deleted the checkpoints of the table's previous stream, so the stream stays paused",
     );
-    Err(ToolError::new(Exit::Refused, text))
+    Err(remedies.into_iter().fold(error, ToolError::help))
 }

@@ -19,7 +19,7 @@ async fn read(context: &StreamContext) -> Result<Owed, ToolError> {
 }
 
 fn unseen(error: &ToolError) -> String {
-    format!("cannot see whether records await a redrive ({error}); if any do, {REDRIVE_FIRST}")
+    format!("cannot see whether records await a redrive ({error}). If any do, {REDRIVE_FIRST}")
 }
 
 /// Completes the moves with what their shards still retain, and warns of the owed records that they affect.
@@ -52,8 +52,8 @@ pub(in crate::cli) async fn prepare_moves(
         Err(error) => (deletes_receipts || !rewinds.is_empty()).then(|| unseen(&error)),
         Ok(owed) if deletes_receipts => (owed.records() > 0).then(|| {
             format!(
-                "this DELETES the receipts of {} that await a redrive, because the new stream reuses shard ids: \
-                 {REDRIVE_FIRST}, or {otherwise}",
+                "this DELETES the receipts of {} that await a redrive, because the new stream reuses shard ids. To \
+                 keep track of those records, {REDRIVE_FIRST}. Otherwise {otherwise}",
                 count(owed.records(), "record")
             )
         }),
@@ -71,8 +71,8 @@ fn covered(batches: &[(&OwedBatch, Coverage)]) -> Option<String> {
     }
     (records > 0).then(|| {
         format!(
-            "the replay {} {} awaiting a redrive ({}): {REDRIVE_FIRST}, before you restore the tables. Otherwise \
-             leave them to the replay, and then redrive with --unconfirmed delete",
+            "the replay {} {} awaiting a redrive ({}). Before you restore the tables, {REDRIVE_FIRST}. Otherwise leave \
+             those records to the replay, and then redrive with --unconfirmed delete",
             if is_certain { "covers" } else { "may cover up to" },
             count(records, "record"),
             names.join("; ")
@@ -102,8 +102,8 @@ pub(in crate::cli) async fn warning_for_backup(
         Err(error) => Some(unseen(&error)),
         Ok(owed) => (owed.records() > 0).then(|| {
             format!(
-                "these positions are past {} awaiting a redrive, which a backup taken now would lack for good: \
-                 {REDRIVE_FIRST}",
+                "these positions are past {} awaiting a redrive, which a backup taken now would lack for good. To \
+                 include them, {REDRIVE_FIRST}",
                 count(owed.records(), "record")
             )
         }),

@@ -40,8 +40,8 @@ impl Session {
             };
             if let Some(previous) = previous {
                 progress(format!(
-                    "note: this command works on the table's previous stream {previous:?}; once runs have read that \
-                     to its end and its given-up records are redriven, reset moves to a new one"
+                    "note: this command works on the table's previous stream {previous:?}. Once runs have read that \
+                     stream to its end, and its given-up records are redriven, reset moves to a new stream"
                 ));
                 context.stream = previous;
                 context.is_previous = true;

@@ -93,5 +93,8 @@ async fn cut_payload_says_how_to_see_the_rest() {
 #[tokio::test]
 async fn help_of_clean_names_all_that_it_deletes() {
     let help = Tool(Vec::new()).ok("clean --help").await;
-    assert!(["shards", "receipts", "windows"].iter().all(|kind| help.contains(kind)), "{help}");
+    assert!(
+        ["shards", "receipts", "marks", "windows"].iter().all(|kind| help.contains(kind)),
+        "{help}"
+    );
 }

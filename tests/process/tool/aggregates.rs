@@ -53,7 +53,7 @@ async fn advised_setting_gets_past_a_whole_aggregate() {
         .with("LEASEHOLD_BATCH_SIZE", 1);
     let notes = notes_once_it_shows(&tool, "ValueError: binary data").await;
     assert!(notes.lines().next().unwrap().contains("deploy with Deaggregate=true"), "{notes}");
-    assert!(notes.contains("pause, and repair any parked keys; then deploy"), "{notes}");
+    assert!(notes.contains("pause, and repair any parked keys. Then deploy"), "{notes}");
 
     let tool = tool.with("LEASEHOLD_DEAGGREGATE", true);
     let notes = notes_once_it_shows(&tool, "ValueError: three").await;

@@ -256,7 +256,7 @@ async fn restore_asks_about_an_unknown_field() {
 
     let (_file, restore) = restoring(&misspelt);
     let error = tool.refuses_a_script(&world, &restore).await;
-    assert!(error.contains("\"chekpoint\"") && error.contains("correct the field"), "{error}");
+    assert!(error.contains("\"chekpoint\"") && error.contains("Correct the field"), "{error}");
 
     let (_file, restore) = restoring(&saved);
     tool.ok(&restore).await;

@@ -174,7 +174,8 @@ async fn completions_and_man_pages_need_no_settings() {
     assert!(tool.ok("completions zsh").await.contains("--overwrite"));
     assert!(tool.ok("man").await.contains(".TH leasehold 1"));
     tool.ok(&format!("man {}", pages.path().display())).await;
-    assert!(pages.path().join("leasehold-reset.1").exists());
+    let reset = std::fs::read_to_string(pages.path().join("leasehold-reset.1")).unwrap();
+    assert!(reset.contains("only discard its open tumbling window"), "{reset}");
 }
 
 /// The template's role may write only below `leasehold/NAMESPACE/`.
@@ -231,8 +232,10 @@ async fn every_help_fits_the_terminal() {
         let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
         assert!(names.contains(&"redrive"), "{top}");
         for name in names.into_iter().chain([""]) {
-            let help = tool.ok(&format!("{name} --help")).await;
-            assert!(help.lines().all(|line| line.chars().count() <= width), "{help}");
+            for flag in ["-h", "--help"] {
+                let help = tool.ok(&format!("{name} {flag}")).await;
+                assert!(help.lines().all(|line| line.chars().count() <= width), "{help}");
+            }
         }
     }
 }
