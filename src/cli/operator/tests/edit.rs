@@ -265,7 +265,7 @@ async fn a_hundred_records_are_the_most() {
     let repair = Repair::of(numbers(100)).await;
     assert_eq!(repair.offered(&repair.original).await.unwrap().len(), 100);
     let repair = Repair::of(numbers(101)).await;
-    let refusal = "more than 100 records: `--apply --keep-going` without --edit";
+    let refusal = "more than 100 records; `--apply --keep-going` without --edit";
     assert_fails(repair.offered(&repair.original).await, Exit::Refused, refusal);
 }
 
