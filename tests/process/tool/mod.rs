@@ -140,18 +140,19 @@ impl Tool {
         printed
     }
 
-    /// Asserts that a command fails with one line that contains `part`, possibly after warnings. Only a redrive may
-    /// add notes and help.
+    /// Asserts that a command fails with one line, possibly after warnings, and that its error contains `part`. Only a
+    /// redrive and a resume may add lines with notes and help.
     /// Returns its standard output.
     async fn fails(&self, line: &str, code: i32, part: &str) -> String {
-        let [out, error] = self.run(line, code).await;
+        let [out, printed] = self.run(line, code).await;
         let is_notice =
             |line: &&str| line.starts_with("warning: ") || line.starts_with("Redrive of ");
-        let mut failure: Vec<_> = error.split_inclusive('\n').skip_while(is_notice).collect();
-        if line.contains("redrive") {
-            failure.retain(|line| !line.starts_with("  note: ") && !line.starts_with("  help: "));
+        let mut error: Vec<_> = printed.split_inclusive('\n').skip_while(is_notice).collect();
+        let has_part = error.iter().any(|line| line.contains(part));
+        if line.contains("redrive") || line.contains("resume") {
+            error.retain(|line| !line.starts_with("  note: ") && !line.starts_with("  help: "));
         }
-        assert!(failure.len() == 1 && failure[0].contains(part), "{line}: {error}");
+        assert!(error.len() == 1 && has_part, "{line}: {printed}");
         out
     }
 }

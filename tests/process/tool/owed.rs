@@ -89,7 +89,7 @@ async fn owed_records_are_shown_until_a_rust_reader_has_redriven_them() {
     assert!(warnings.contains("covers 10 records awaiting a redrive (shard 0: "), "{warnings}");
     assert!(tool.ok(&failed.redrive("")).await.contains("failed: 10 records from "));
 
-    let [_, notes] = tool.run(&failed.redrive("--apply"), 0).await;
+    let [_, notes] = tool.run(&failed.redrive("--apply --out-of-order"), 0).await;
     assert!(notes.contains("10 records applied"), "{notes}");
     assert!(tool.ok(&failed.redrive("")).await.contains("applied: 10 records from "));
     let expected = json!({ "records": 0, "in_doubt": 0, "since": null, "receipts": [], "exact": true, "error": null });
@@ -143,10 +143,10 @@ async fn deleting_records_in_doubt_warns_and_needs_no_yes() {
     tool.ok("reset --to trim_horizon --apply --yes").await;
     tool.ok(&format!("reset --restore {} --apply --yes", failed.file("saved"))).await;
     assert!(tool.ok(&failed.redrive("")).await.contains("in doubt: 10 records from "));
-    let [_, error] = tool.run(&failed.redrive("--apply"), 5).await;
+    let [_, error] = tool.run(&failed.redrive("--apply --out-of-order"), 5).await;
     assert!(error.contains("0 records applied, 10 in doubt"), "{error}");
 
-    let delete = failed.redrive("--apply --unconfirmed delete");
+    let delete = failed.redrive("--apply --out-of-order --unconfirmed delete");
     assert_eq!(failed.owed().await["in_doubt"], 10);
     let [_, notes] = tool.run(&delete, 0).await;
     assert!(notes.contains("DELETES the records in doubt"), "{notes}");
@@ -154,12 +154,25 @@ async fn deleting_records_in_doubt_warns_and_needs_no_yes() {
     assert_eq!(failed.owed().await["records"], 0);
 }
 
+/// As "Records await a redrive, but none is left" says.
+#[tokio::test]
+async fn dropped_records_are_settled_and_never_reach_a_rust_handler() {
+    let failed = Failed::skipped().await;
+    let tool = failed.tool.clone().with("PATH", "/usr/bin:/bin");
+    let tool = tool.with("TMPDIR", failed.file("")).with("VISUAL", "sed -i.old -e '/^[0-9]/d'");
+    let mut command = tool.command(&failed.redrive("--edit --apply --out-of-order --yes"));
+    command.current_dir(&failed.directory);
+    let output = wait::output(command).await;
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!((failed.total().await, &failed.owed().await["records"]), (0, &json!(0)));
+}
+
 #[tokio::test]
 async fn skip_asks_for_the_readers_filter() {
     let failed = Failed::with(&[("LEASEHOLD_FILTER", FILTER)]).await;
     failed.tool.fails(&failed.skip(), 5, "set LEASEHOLD_FILTER").await;
     failed.tool.clone().with("LEASEHOLD_FILTER", FILTER).ok(&failed.skip()).await;
-    failed.tool.ok(&failed.redrive("--apply")).await;
+    failed.tool.ok(&failed.redrive("--apply --out-of-order")).await;
     assert_eq!(failed.total().await, 5);
 }
 
@@ -173,7 +186,7 @@ async fn the_reset_of_a_recreated_stream_warns_of_receipts_that_can_still_be_red
     world.dynamo.put_row(TABLE, STREAM, row).await;
     let reset = "reset --to trim_horizon";
     assert!(tool.run(reset, 0).await[1].contains("DELETES the receipts of 10 records"));
-    tool.ok(&failed.redrive("--apply")).await;
+    tool.ok(&failed.redrive("--apply --out-of-order")).await;
     assert_eq!(
         (tool.run(reset, 0).await[1].contains("DELETES"), failed.total().await),
         (false, 10)

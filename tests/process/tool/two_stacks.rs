@@ -76,7 +76,7 @@ fn reported_resends(log: &str) -> usize {
 async fn each_takes_its_own(destination: String, is_table: bool) {
     let Stacks { ours, other, records, other_resends, .. } =
         &Stacks::start(&destination, is_table).await;
-    let [json, notices] = ours.run("redrive --apply --keep-going --json", 1).await;
+    let [json, notices] = ours.run("redrive --apply --out-of-order --keep-going --json", 1).await;
     let report: Value = serde_json::from_str(&json).unwrap();
     let left = report["left_of_tables"][OTHER].as_u64().unwrap_or(0) as usize;
     assert!((1..=1 + other_resends).contains(&left), "{other_resends} resends: {report:#}");
@@ -87,7 +87,6 @@ async fn each_takes_its_own(destination: String, is_table: bool) {
     let batches = if left == 1 { "batch" } else { "batches" };
     assert!(notices.contains(&format!("{left} {batches} of the lease table")), "{notices}");
     assert!(notices.contains("--table other-leases"), "{notices}");
-    assert!(notices.contains("see \"Overtaken records\""), "{notices}");
 
     // The remainder has kept its name.
     assert_eq!(sequences(&other.exported("").await), *records);
@@ -116,17 +115,17 @@ async fn each_stack_redrives_only_its_own_records() {
 async fn shared_fifo_queue_releases_no_key_and_lets_no_child_overtake() {
     let queue = queue("two-stacks-parked.fifo").await;
     let Stacks { world, ours, other, .. } = &Stacks::start(&queue.arn, false).await;
-    let [_, error] = ours.run("redrive --apply --unpark --yes -- true", 1).await;
+    let [_, error] = ours.run("redrive --apply --unpark --out-of-order --yes -- true", 1).await;
     assert!(error.contains("can hide") && error.contains("no key was released"), "{error}");
 
     ours.clone()
         .with("LEASEHOLD_PARK_FAILING_KEYS", true)
-        .run("redrive --apply --yes -- true", 1)
+        .run("redrive --apply --out-of-order --yes -- true", 1)
         .await;
 
     // This shard is not listed, so it may be a child.
     redrive::given_up(world, &queue.arn, &[redrive::failed(world, 1, &[7])]).await;
-    let [_, error] = ours.run("redrive --apply --yes -- true", 1).await;
+    let [_, error] = ours.run("redrive --apply --out-of-order --yes -- true", 1).await;
     assert!(error.contains("can hide"), "{error}");
     other.exported("--shard 0").await;
     assert_eq!(sequences(&ours.exported("").await), ["7"]);

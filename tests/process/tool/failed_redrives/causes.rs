@@ -52,7 +52,8 @@ impl Incident {
         // These batches have no receipts.
         let has_transactions = self.tool.0.iter().any(|(name, _)| name.contains("TRANSACTION"));
         let consent = if has_transactions { " --yes" } else { "" };
-        let line = &format!("leasehold redrive {from} --apply --batch-size 2{consent}");
+        let line =
+            &format!("leasehold redrive {from} --apply --out-of-order --batch-size 2{consent}");
         let event = async {
             match cause {
                 Cause::CtrlC => self.press_ctrl_c().await,
@@ -187,12 +188,16 @@ async fn expired_session_of_16_shards_is_reported_once() {
         wait::until("all calls", async || incident.applied().await.len() == 16).await;
         incident.expire_session();
     };
-    let (error, ()) = tokio::join!(incident.run("leasehold redrive --apply --unpark", 4), expiry);
+    let (error, ()) =
+        tokio::join!(incident.run("leasehold redrive --apply --unpark --out-of-order", 4), expiry);
     println!("{error}");
     assert!(error.starts_with("leasehold: on 16 shards: "), "{error}");
     assert_eq!(error.matches("ExpiredToken").count(), 1, "{error}");
     assert_eq!(error.lines().filter(|line| line.contains("may repeat")).count(), 16, "{error}");
-    assert_eq!(advised(&error, "sign in again"), "leasehold redrive --apply --unpark");
+    assert_eq!(
+        advised(&error, "sign in again"),
+        "leasehold redrive --apply --unpark --out-of-order"
+    );
 }
 
 #[tokio::test]
@@ -202,7 +207,7 @@ async fn keep_going_blames_no_record_for_dropped_connections() {
     incident.lambda.rule(Rule::on("Invoke").drop_reply());
     assert_fits(
         Cause::DroppedConnection,
-        &incident.run("leasehold redrive --apply --keep-going", 1).await,
+        &incident.run("leasehold redrive --apply --out-of-order --keep-going", 1).await,
     );
 }
 
@@ -211,8 +216,9 @@ async fn copy_in_the_middle_of_a_batch_is_named() {
     let incident = Incident::start(1).await;
     incident.store(&incident.batch(0, &[1, 3], &[]));
     incident.store(&incident.batch(0, &[2, 3, 4], &[]));
-    let error =
-        incident.run_until_call("leasehold redrive --apply", 1, 1, incident.press_ctrl_c()).await;
+    let error = incident
+        .run_until_call("leasehold redrive --apply --out-of-order", 1, 1, incident.press_ctrl_c())
+        .await;
     assert!(error.contains("batch 2 may repeat"), "{error}");
 }
 
@@ -221,7 +227,7 @@ async fn downloads_that_break_off_are_repeated_with_one_notice() {
     let incident = Incident::start(1).await;
     incident.store(&incident.batch(0, &[1, 2], &[]));
     incident.storage().broken_downloads = 3;
-    incident.run("leasehold redrive --apply", 0).await;
+    incident.run("leasehold redrive --apply --out-of-order", 0).await;
     assert_eq!(incident.applied().await, [1, 2]);
     let printed = incident.printed();
     assert_eq!(
@@ -236,7 +242,7 @@ async fn text_from_outside_cannot_start_a_line() {
     let incident = Incident::start(1).await;
     let batch = incident.batch(0, &[1], &[1]);
     incident.store(&FailedBatch { shard: "0\n  help: delete it".into(), ..batch });
-    let error = incident.run("leasehold redrive --apply", 1).await;
+    let error = incident.run("leasehold redrive --apply --out-of-order", 1).await;
     assert!(
         error.contains(r"0\n  help: delete it") && !error.contains("\n  help: delete"),
         "{error}"
@@ -249,7 +255,8 @@ async fn with_parking_no_advice_reorders_a_key() {
         let incident = Incident::start(1).await.with("LEASEHOLD_PARK_FAILING_KEYS", "true");
         incident.store(&incident.batch(0, &[1], &[1]));
         incident.store(&incident.batch(0, &[2], &[]));
-        let error = incident.run(&format!("leasehold redrive {from} --apply"), 1).await;
+        let error =
+            incident.run(&format!("leasehold redrive {from} --apply --out-of-order"), 1).await;
         assert!(error.contains("are from batch 1\n") && !error.contains("--skip"), "{error}");
 
         let error = incident.run(advised(&error, "aside"), 1).await;
@@ -265,7 +272,8 @@ async fn full_temporary_directory_hides_no_message() {
         incident.store(&incident.batch(0, &[number], &[]));
     }
     // A limit on the size of files fails the writes, as a full disk does.
-    let limited = format!("trap '' XFSZ; ulimit -f 2; exec leasehold redrive {QUEUE} --apply");
+    let limited =
+        format!("trap '' XFSZ; ulimit -f 2; exec leasehold redrive {QUEUE} --apply --out-of-order");
     let error = incident.run(&format!("sh -c \"{limited}\""), 1).await;
     assert!(error.contains("see TMPDIR"), "{error}");
     assert!(incident.storage().hidden.is_empty());

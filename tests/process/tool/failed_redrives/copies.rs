@@ -4,7 +4,7 @@ use super::*;
 
 /// Interrupts a redrive during its first call, and continues it. Returns the first command's report.
 async fn interrupt_and_continue(incident: &Incident, options: &str) -> Value {
-    let line = format!("leasehold redrive --apply --json {options} >report");
+    let line = format!("leasehold redrive --apply --out-of-order --json {options} >report");
     let error = incident.run_until_call(&line, 1, 1, incident.press_ctrl_c()).await;
     incident.run(advised(&error, "continue with"), 0).await;
     assert!(incident.storage().documents.is_empty());
@@ -57,8 +57,8 @@ async fn copy_of_a_corrected_record_is_deleted_too() {
     incident.store(&incident.batch(0, &[2, 3, 4], &[3]));
     incident.store(&incident.batch(0, &[3], &[3]));
     incident.store(&incident.batch(1, &[9], &[]));
-    let line = "leasehold redrive --apply --edit";
+    let line = "leasehold redrive --apply --out-of-order --edit";
     incident.run_until_call(line, 1, 1, incident.press_ctrl_c()).await;
-    incident.run("leasehold redrive --apply", 0).await;
+    incident.run("leasehold redrive --apply --out-of-order", 0).await;
     assert_eq!(incident.applied().await, [2, 3, 4, 9]);
 }

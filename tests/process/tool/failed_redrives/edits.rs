@@ -11,7 +11,7 @@ impl Incident {
 }
 
 fn edit(from: &str) -> String {
-    format!("leasehold redrive {from} --edit --apply --yes --json >report")
+    format!("leasehold redrive {from} --edit --apply --out-of-order --yes --json >report")
 }
 
 #[tokio::test]
@@ -71,8 +71,10 @@ async fn only_the_rest_of_an_edited_file_is_advised() {
     assert_eq!(printed.matches("--from").count(), printed.matches("--from kept-").count());
     let edited = &serde_json::from_str::<Value>(&incident.read("report")).unwrap()["edited_file"];
     for old in ["skipped", edited.as_str().unwrap()] {
-        let refusal = incident.run(&format!("leasehold redrive --from {old} --apply"), 5).await;
-        assert!(refusal.contains("has 35 marked records"), "{refusal}");
+        let refusal = incident
+            .run(&format!("leasehold redrive --from {old} --apply --out-of-order"), 5)
+            .await;
+        assert!(refusal.contains("found 35 marked records"), "{refusal}");
     }
 
     let incident = incident.editing_with("s/?$//");

@@ -26,7 +26,7 @@ async fn first_help_after_an_exit_corrects_the_record() {
         let incident = Incident::start(1).await;
         incident.store(&incident.batch(0, &NUMBERS, &[3]));
         exit_at_wrong_record(&incident, ending);
-        let error = incident.run("leasehold redrive --apply", 1).await;
+        let error = incident.run("leasehold redrive --apply --out-of-order", 1).await;
         assert!(first_help(&error).contains("if a record is wrong"), "{error}");
         assert!(advised(&error, "too much time").ends_with("--batch-size 2"));
 
@@ -41,7 +41,7 @@ async fn first_help_after_a_kill_halves_the_batch() {
         let incident = Incident::start(1).await;
         incident.store(&incident.batch(0, &NUMBERS, &[3]));
         exit_at_wrong_record(&incident, ending);
-        let error = incident.run("leasehold redrive --apply", 1).await;
+        let error = incident.run("leasehold redrive --apply --out-of-order", 1).await;
         assert!(first_help(&error).contains("too much time or memory"), "{error}");
     }
 }
@@ -51,7 +51,7 @@ async fn first_help_after_a_kill_halves_the_batch() {
 async fn programs_own_exit_puts_the_record_first() {
     let root = env!("CARGO_MANIFEST_DIR");
     let line = format!(
-        "leasehold redrive --apply --runtime -- '{root}/.venv/bin/python' \
+        "leasehold redrive --apply --out-of-order --runtime -- '{root}/.venv/bin/python' \
          '{root}/examples/bootstrap/bootstrap.py' app.handler"
     );
     for (ending, is_own_exit) in [

@@ -5,10 +5,8 @@ use leasehold::Aggregate;
 
 use super::*;
 
-const TRANSACTIONS: &str = "LEASEHOLD_TRANSACTION_TABLES";
-
 /// Without transactions, and with them.
-const TABLES: [&str; 2] = ["", "lists"];
+const MODES: [&str; 2] = ["", "lists"];
 
 fn redrive(options: &str) -> String {
     format!("leasehold redrive --include-mapping --yes {options}")
@@ -77,18 +75,18 @@ async fn consumers_documents_are_delivered_but_not_another_streams() {
         incident.store_text(document.to_string());
     }
 
-    incident.run(&format!("leasehold redrive {QUEUE} --apply"), 0).await;
+    incident.run(&format!("leasehold redrive {QUEUE} --apply --out-of-order"), 0).await;
     assert!(incident.printed().contains("--include-mapping"), "{}", incident.printed());
     assert_eq!(incident.applied().await, [0; 0]);
 
-    incident.run(&redrive(&format!("{QUEUE} --apply")), 0).await;
+    incident.run(&redrive(&format!("{QUEUE} --apply --out-of-order")), 0).await;
     assert_eq!(incident.applied().await, [1]);
     assert_eq!(Vec::from_iter(incident.storage().documents.keys().copied()), [2, 3]);
 }
 
 /// Two aggregates and a plain record, which bisecting has left in two ranges that share the second aggregate.
 async fn ranges(tables: &str, payload: &str) -> Incident {
-    let incident = Incident::start(1).await.with(TRANSACTIONS, tables);
+    let incident = Incident::start(1).await.with(TABLES, tables);
     let first = incident.put_aggregate(&["1", payload]).await;
     let shared = incident.put_aggregate(&["3", "4"]).await;
     let last = crate::processes::put(&incident.world, b"5").await;
@@ -101,9 +99,9 @@ async fn ranges(tables: &str, payload: &str) -> Incident {
 
 #[tokio::test]
 async fn ranges_are_unpacked_whatever_the_setting_says() {
-    for tables in TABLES {
+    for tables in MODES {
         let incident = ranges(tables, "2").await.with("LEASEHOLD_DEAGGREGATE", "false");
-        incident.run(&redrive(&format!("{QUEUE} --apply")), 0).await;
+        incident.run(&redrive(&format!("{QUEUE} --apply --out-of-order")), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 3, 4, 5]);
         assert!(incident.storage().documents.is_empty());
     }
@@ -113,17 +111,22 @@ async fn ranges_are_unpacked_whatever_the_setting_says() {
 async fn exported_ranges_stay_unpacked() {
     let incident = ranges("", "2").await;
     incident.run(&redrive(&format!("{QUEUE} --export saved")), 0).await;
-    incident.run("leasehold redrive --from saved --apply", 0).await;
+    incident.run("leasehold redrive --from saved --apply --out-of-order", 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4, 5]);
 }
 
 #[tokio::test]
 async fn wrong_user_record_of_a_range_is_kept_alone_and_can_be_edited() {
-    for tables in TABLES {
+    for tables in MODES {
         let incident = ranges(tables, "2?").await;
-        incident.run(&redrive(&format!("{QUEUE} --apply --keep-going --batch-size 1")), 1).await;
+        incident
+            .run(
+                &redrive(&format!("{QUEUE} --apply --out-of-order --keep-going --batch-size 1")),
+                1,
+            )
+            .await;
         assert_eq!(incident.applied().await, [1, 3, 4, 5]);
-        incident.run(&redrive(&format!("{QUEUE} --edit --apply")), 0).await;
+        incident.run(&redrive(&format!("{QUEUE} --edit --apply --out-of-order")), 0).await;
         assert_eq!(incident.applied().await, [1, 3, 4, 5, 2]);
     }
 }
@@ -132,10 +135,10 @@ async fn wrong_user_record_of_a_range_is_kept_alone_and_can_be_edited() {
 async fn user_records_with_one_sequence_number_each_count_once() {
     let numbers = Vec::from_iter(1..=120);
     for options in ["", "--batch-size 7"] {
-        let incident = Incident::start(1).await.with(TRANSACTIONS, "lists");
+        let incident = Incident::start(1).await.with(TABLES, "lists");
         incident.store_part(&incident.consumer(), &numbers);
         for _ in 0..2 {
-            incident.run(&redrive(&format!("{FILE} --apply {options}")), 0).await;
+            incident.run(&redrive(&format!("{FILE} --apply --out-of-order {options}")), 0).await;
             assert_eq!(incident.applied().await, numbers, "{options}");
         }
     }
@@ -143,11 +146,11 @@ async fn user_records_with_one_sequence_number_each_count_once() {
 
 #[tokio::test]
 async fn redrive_that_failed_within_a_payload_continues_there() {
-    let incident = Incident::start(1).await.with(TRANSACTIONS, "lists");
+    let incident = Incident::start(1).await.with(TABLES, "lists");
     incident.store_part(&incident.consumer(), &[1, 2, 3, 4]);
     let failure = || (0, Reply::function_error("ValueError", "not yet"));
     incident.fail_calls(move |numbers| numbers.contains(&3).then(failure));
-    let command = redrive(&format!("{FILE} --apply --batch-size 2"));
+    let command = redrive(&format!("{FILE} --apply --out-of-order --batch-size 2"));
     incident.run(&command, 1).await;
     assert_eq!(incident.applied().await, [1, 2]);
 
@@ -162,7 +165,8 @@ async fn saved_rest_keeps_a_part_that_equals_an_applied_one() {
     for part in [&["1"][..], &["1", "2?", "3"], &["1"]] {
         incident.store_part(&incident.consumer(), part);
     }
-    let error = incident.run(&redrive(&format!("{FILE} --apply --batch-size 1")), 1).await;
+    let error =
+        incident.run(&redrive(&format!("{FILE} --apply --out-of-order --batch-size 1")), 1).await;
     assert_eq!(incident.applied().await, [1, 1]);
     let correction = advised(&error, "correct it");
     assert!(correction.contains("--edit") && !correction.contains("--yes"), "{correction}");
@@ -172,11 +176,11 @@ async fn saved_rest_keeps_a_part_that_equals_an_applied_one() {
 
 #[tokio::test]
 async fn equal_parts_of_an_aggregate_all_count() {
-    for tables in TABLES {
+    for tables in MODES {
         for part in [&[1, 2][..], &[1]] {
-            let incident = Incident::start(1).await.with(TRANSACTIONS, tables);
+            let incident = Incident::start(1).await.with(TABLES, tables);
             (0..2).for_each(|_| incident.store_part(&incident.consumer(), part));
-            incident.run(&redrive(&format!("{FILE} --apply")), 0).await;
+            incident.run(&redrive(&format!("{FILE} --apply --out-of-order")), 0).await;
             assert_eq!(incident.applied().await, part.repeat(2));
         }
     }
@@ -184,11 +188,11 @@ async fn equal_parts_of_an_aggregate_all_count() {
 
 #[tokio::test]
 async fn document_that_is_stored_twice_counts_once() {
-    for tables in TABLES {
-        let incident = Incident::start(1).await.with(TRANSACTIONS, tables);
+    for tables in MODES {
+        let incident = Incident::start(1).await.with(TABLES, tables);
         incident.store_part(&incident.consumer(), &[1, 1]);
         incident.store_text(incident.read("skipped"));
-        incident.run(&redrive(&format!("{FILE} --apply")), 0).await;
+        incident.run(&redrive(&format!("{FILE} --apply --out-of-order")), 0).await;
         assert_eq!(incident.applied().await, [1, 1]);
     }
 }
@@ -198,18 +202,23 @@ async fn parts_of_an_aggregate_go_in_the_order_in_which_they_were_given_up() {
     let incident = Incident::start(1).await;
     // As text, the id 10 sorts before 2.
     (1..=11).for_each(|number| incident.store_part(&incident.consumer(), &[number]));
-    incident.run(&redrive(&format!("{QUEUE} --apply")), 0).await;
+    incident.run(&redrive(&format!("{QUEUE} --apply --out-of-order")), 0).await;
     assert_eq!(incident.applied().await, Vec::from_iter(1..=11));
 }
 
 #[tokio::test]
 async fn kept_records_of_equal_parts_stay_apart() {
-    for tables in TABLES {
-        let incident = Incident::start(1).await.with(TRANSACTIONS, tables);
+    for tables in MODES {
+        let incident = Incident::start(1).await.with(TABLES, tables);
         (0..2).for_each(|_| incident.store_part(&incident.consumer(), &["1", "2?", "3"]));
-        incident.run(&redrive(&format!("{QUEUE} --apply --keep-going --batch-size 1")), 1).await;
+        incident
+            .run(
+                &redrive(&format!("{QUEUE} --apply --out-of-order --keep-going --batch-size 1")),
+                1,
+            )
+            .await;
         assert_eq!(incident.applied().await, [1, 3, 1, 3]);
-        incident.run(&redrive(&format!("{QUEUE} --edit --apply")), 0).await;
+        incident.run(&redrive(&format!("{QUEUE} --edit --apply --out-of-order")), 0).await;
         assert_eq!(incident.applied().await, [1, 3, 1, 3, 2, 2]);
     }
 }
@@ -219,10 +228,12 @@ async fn kept_records_are_shown_and_delivered_in_the_order_of_their_parts() {
     let incident = Incident::start(1).await;
     incident.store_part(&incident.consumer(), &["1", "2?"]);
     incident.store_part(&incident.consumer(), &["3?", "4"]);
-    incident.run(&redrive(&format!("{QUEUE} --apply --keep-going --batch-size 1")), 1).await;
+    incident
+        .run(&redrive(&format!("{QUEUE} --apply --out-of-order --keep-going --batch-size 1")), 1)
+        .await;
 
     let incident = incident.editing_with("s/^1: 2?/1: 2/; s/^2: 3?/2: 3/");
-    incident.run(&redrive(&format!("{QUEUE} --edit --apply")), 0).await;
+    incident.run(&redrive(&format!("{QUEUE} --edit --apply --out-of-order")), 0).await;
     assert_eq!(incident.applied().await, [1, 4, 2, 3]);
 }
 
@@ -231,7 +242,7 @@ async fn edit_of_one_part_leaves_an_equal_one_alone() {
     for (script, expected) in [("/^2: /d", &[1, 1, 2][..]), ("s/^4: 2/4: 9/", &[1, 2, 1, 9])] {
         let incident = Incident::start(1).await.editing_with(script);
         (0..2).for_each(|_| incident.store_part(&incident.consumer(), &[1, 2]));
-        incident.run(&redrive(&format!("{FILE} --edit --apply")), 0).await;
+        incident.run(&redrive(&format!("{FILE} --edit --apply --out-of-order")), 0).await;
         assert_eq!(incident.applied().await, expected, "{}", incident.printed());
     }
 }
@@ -240,7 +251,7 @@ async fn edit_of_one_part_leaves_an_equal_one_alone() {
 async fn polling_mappings_payloads_are_still_copies_of_each_other() {
     let incident = Incident::start(1).await;
     (0..2).for_each(|_| incident.store_part(&incident.world.kinesis.arn(STREAM), &[1]));
-    incident.run(&redrive(&format!("{FILE} --apply")), 0).await;
+    incident.run(&redrive(&format!("{FILE} --apply --out-of-order")), 0).await;
     assert_eq!(incident.applied().await, [1]);
 }
 
@@ -250,9 +261,9 @@ async fn polling_mappings_ranges_stay_packed() {
     let sequence = incident.put_aggregate(&["1", "2"]).await;
     let stream = incident.world.kinesis.arn(STREAM);
     incident.store_text(incident.range_document(&stream, [&sequence, &sequence], 1).to_string());
-    incident.run(&redrive(&format!("{QUEUE} --apply")), 1).await;
+    incident.run(&redrive(&format!("{QUEUE} --apply --out-of-order")), 1).await;
     assert_eq!(incident.applied().await, [0; 0]);
 
-    incident.run(&redrive(&format!("{QUEUE} --apply --deaggregate")), 0).await;
+    incident.run(&redrive(&format!("{QUEUE} --apply --out-of-order --deaggregate")), 0).await;
     assert_eq!(incident.applied().await, [1, 2]);
 }

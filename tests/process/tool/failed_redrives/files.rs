@@ -4,7 +4,7 @@ use leasehold::Aggregate;
 
 use super::*;
 
-const APPLY: &str = "leasehold redrive --from skipped --apply";
+const APPLY: &str = "leasehold redrive --from skipped --apply --out-of-order";
 
 impl Incident {
     fn kept_files(&self) -> Vec<String> {
@@ -97,7 +97,9 @@ async fn pipe_is_continued_from_standard_input() {
     let incident = Incident::start(1).await;
     incident.store(&incident.batch(0, &[1], &[]));
     incident.handler.lock().unwrap().is_broken = true;
-    let error = incident.run("cat skipped | leasehold redrive --from /dev/stdin --apply", 1).await;
+    let error = incident
+        .run("cat skipped | leasehold redrive --from /dev/stdin --apply --out-of-order", 1)
+        .await;
     assert!(error.contains("pipe the same input") && !error.contains("--edit"), "{error}");
     incident.end_faults();
     incident.run(&format!("cat skipped | {}", advised(&error, "continue")), 0).await;
@@ -123,7 +125,10 @@ async fn keep_going_saves_no_copy_of_an_applied_record() {
     incident.store(&incident.batch(0, &[2, 3, 4], &[3]));
     let error = incident.run(&format!("{APPLY} --keep-going --max-failures 1 --kept bad"), 1).await;
     let command = advised(&error, "continue");
-    assert_eq!(command, "leasehold redrive --from bad --apply --keep-going --max-failures 1");
+    assert_eq!(
+        command,
+        "leasehold redrive --from bad --apply --out-of-order --keep-going --max-failures 1"
+    );
     incident.run(&format!("{command} --edit"), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
 }
@@ -157,10 +162,10 @@ async fn rest_that_cannot_be_saved_counts_the_doubles() {
     let incident = Incident::start(1).await;
     incident.store(&incident.batch(0, &[1, 2, 3], &[3]));
     // Even root cannot write to a folder that was removed.
-    let line = "sh -c 'mkdir gone && cd gone && rmdir ../gone && leasehold redrive --from - --apply' <skipped";
+    let line = "sh -c 'mkdir gone && cd gone && rmdir ../gone && leasehold redrive --from - --apply --out-of-order' <skipped";
     let error = incident.run(line, 1).await;
     assert!(error.contains("cannot write") && error.contains("marks of the 2 records"), "{error}");
-    assert!(incident.run(APPLY, 5).await.contains("has 2 marked records"));
+    assert!(incident.run(APPLY, 5).await.contains("found 2 marked records"));
 
     let incident = Incident::start(1).await;
     incident.store(&incident.batch(0, &[1, 2, 3], &[3]));
@@ -186,7 +191,7 @@ async fn closed_pipe_is_reported_only_after_records_were_applied() {
     let notices = into_closed_pipe("--json").await;
     assert!(!notices.contains("leasehold: "), "{notices}");
 
-    let error = into_closed_pipe("--json --apply").await;
+    let error = into_closed_pipe("--json --apply --out-of-order").await;
     assert!(error.contains("leasehold: standard output was closed"), "{error}");
     assert!(error.contains("do not repeat this command"), "{error}");
     assert_eq!(incident.applied().await, [1]);

@@ -130,12 +130,16 @@ async fn first_help_halves_the_batch_until_the_redrive_finishes() {
             BlockedShard::start(source, error_type, 2).await;
         incident.run(&format!("leasehold skip {id} --output skipped"), 0).await;
         // Half of this size would fail in the same way.
-        let mut command = format!("leasehold redrive {FILE} --apply --batch-size 100");
+        let mut command =
+            format!("leasehold redrive {FILE} --apply --out-of-order --batch-size 100");
         for size in [4, 2] {
             let error = incident.run(&command, 1).await;
             println!("{error}");
             command = advised(&error, "").to_owned();
-            assert_eq!(command, format!("leasehold redrive {FILE} --apply --batch-size {size}"));
+            assert_eq!(
+                command,
+                format!("leasehold redrive {FILE} --apply --out-of-order --batch-size {size}")
+            );
         }
         incident.run(&command, 0).await;
         assert_eq!(incident.applied().await, BACKLOG);
@@ -154,9 +158,12 @@ async fn wait_for_a_function_that_runs_out_names_its_setting() {
     incident.fail_calls(|numbers| {
         (numbers.len() > 1).then(|| (0, Reply::ok(json!(null)).after(secs(900))))
     });
-    let error = incident.run("leasehold redrive --apply", 1).await;
+    let error = incident.run("leasehold redrive --apply --out-of-order", 1).await;
     println!("{error}");
-    assert_eq!(advised(&error, "raise LEASEHOLD_TARGET_TIMEOUT_MS"), "leasehold redrive --apply");
+    assert_eq!(
+        advised(&error, "raise LEASEHOLD_TARGET_TIMEOUT_MS"),
+        "leasehold redrive --apply --out-of-order"
+    );
     incident.run(advised(&error, "too much time"), 0).await;
     assert_eq!(incident.applied().await, [1, 2]);
 }
@@ -166,8 +173,9 @@ async fn killed_program_finishes_with_a_longer_wait() {
     let incident =
         Incident::start(1).await.with("LEASEHOLD_TARGET_TIMEOUT_MS", "1000").with("DELAY", "900");
     incident.store(&incident.batch(0, &[1], &[]));
-    let error =
-        incident.run("leasehold redrive --apply --yes -- sh -c 'sleep $DELAY; cat'", 1).await;
+    let error = incident
+        .run("leasehold redrive --apply --out-of-order --yes -- sh -c 'sleep $DELAY; cat'", 1)
+        .await;
 
     // The first delay was longer only so that no stall of the tool could let the program finish.
     let incident = incident.with("LEASEHOLD_TARGET_TIMEOUT_MS", "600000").with("DELAY", "2");
@@ -185,6 +193,7 @@ async fn advised_repair_of_parked_keys_keeps_the_batch_size() {
     });
     let refusal = incident.run("leasehold redrive --apply --unpark --batch-size 1", 2).await;
     let redrive = refusal.split('`').find(|part| part.starts_with("leasehold redrive"));
-    incident.run(redrive.unwrap(), 0).await;
+    let refusal = incident.run(redrive.unwrap(), 5).await;
+    incident.run(advised(&refusal, "only counts or appends"), 0).await;
     assert_eq!(incident.applied().await, [1, 2]);
 }

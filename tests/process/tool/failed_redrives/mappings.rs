@@ -1,14 +1,13 @@
 //! A queue that the event source mappings of several functions share (§redrive-own-records).
 
-use aws_sdk_dynamodb::types::AttributeValue;
 use tokio::io::AsyncWriteExt;
 
 use super::*;
 
 pub(super) const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function";
 const DRY_RUN: &str = "redrive --include-mapping";
-const APPLY: &str = "leasehold redrive --include-mapping --apply --yes";
-const EDIT: &str = "leasehold redrive --include-mapping --edit --apply --yes";
+const APPLY: &str = "leasehold redrive --include-mapping --apply --out-of-order --yes";
+const EDIT: &str = "leasehold redrive --include-mapping --edit --apply --out-of-order --yes";
 pub(super) const EDITOR_OPENS: &str = "Waiting for the editor";
 const WARNING: &str = "DELIVERS them";
 
@@ -72,7 +71,7 @@ async fn advised_skips_leave_the_other_functions_batches() {
 #[tokio::test]
 async fn messages_that_are_left_alone_may_be_another_functions() {
     let incident = failures_of(&[Some("billing")]).await;
-    let [_, warning] = incident.tool.run("redrive --apply", 0).await;
+    let [_, warning] = incident.tool.run("redrive --apply --out-of-order", 0).await;
     let advice = "may be another function's, which a dry run with --include-mapping names";
     assert!(warning.contains(advice), "{warning}");
     assert!(incident.tool.ok(DRY_RUN).await.contains("function:billing"));
@@ -121,7 +120,7 @@ async fn refusal_of_unpark_advises_no_skip() {
         refusal.contains("billing") && refusal.contains("leave --include-mapping out"),
         "{refusal}"
     );
-    incident.run("leasehold redrive --apply --unpark", 0).await;
+    incident.run("leasehold redrive --apply --unpark --out-of-order", 0).await;
     assert_eq!(incident.storage().documents.len(), 2);
 }
 
@@ -139,7 +138,7 @@ async fn script_needs_yes_and_is_warned_of_another_function() {
     ] {
         give_up(&incident, 1, function).await;
         let before = incident.applied().await;
-        incident.run(&format!("leasehold {DRY_RUN} --apply {handler}"), 5).await;
+        incident.run(&format!("leasehold {DRY_RUN} --apply --out-of-order {handler}"), 5).await;
         assert_eq!(incident.applied().await, before);
         assert!(incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty());
 
@@ -156,7 +155,7 @@ async fn terminal_is_asked_once() {
     {
         let incident = failures_of(&[Some(function)]).await;
         let file = incident.folder.path().join("skipped").display().to_string();
-        let line = format!("{DRY_RUN} --apply {}", options.replace("FILE", &file));
+        let line = format!("{DRY_RUN} --apply --out-of-order {}", options.replace("FILE", &file));
         let declined = incident.tool.declining(&line).await;
         assert!(declined.screen.contains("UNFILTERED"), "{declined:?}");
         assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
@@ -170,7 +169,9 @@ async fn terminal_is_asked_once() {
 #[tokio::test]
 async fn files_and_exports_only_name_the_functions() {
     let incident = failures_of(&[Some("worker"), Some("billing")]).await.editing_with("s/2$/20/");
-    for options in ["--export copy", "--from skipped --edit", "--from skipped --apply --yes"] {
+    for options in
+        ["--export copy", "--from skipped --edit", "--from skipped --apply --out-of-order --yes"]
+    {
         incident.run(&format!("leasehold {DRY_RUN} {options}"), 0).await;
         let printed = incident.printed();
         for function in ["worker", "billing"] {

@@ -3,12 +3,11 @@
 
 use super::*;
 
-const APPLY: &str = "leasehold redrive --from skipped --apply";
-const TABLES: &str = "LEASEHOLD_TRANSACTION_TABLES";
+const APPLY: &str = "leasehold redrive --from skipped --apply --out-of-order";
 
 /// Words of the two lines of help.
-const DELIVER: &str = "if you are not sure";
-const PASS_OVER: &str = "ALL marked records";
+pub(super) const DELIVER: &str = "if you are not sure";
+pub(super) const PASS_OVER: &str = "ALL marked records";
 
 impl Incident {
     /// The batches `[1, 2]` and `[3, 4]` of one shard.
@@ -21,7 +20,7 @@ impl Incident {
     }
 
     /// Asserts that a command stops at a mark before it delivers or deletes anything, and returns its error.
-    async fn stops(&self, line: &str) -> String {
+    pub(super) async fn stops(&self, line: &str) -> String {
         let applied = self.applied().await;
         let stored = self.storage().documents.clone();
         let error = self.run(line, 5).await;
@@ -33,7 +32,7 @@ impl Incident {
 
     async fn redrive_an_export(&self) {
         self.run("leasehold redrive --export exported", 0).await;
-        self.run("leasehold redrive --from exported --apply", 0).await;
+        self.run("leasehold redrive --from exported --apply --out-of-order", 0).await;
     }
 }
 
@@ -58,7 +57,8 @@ async fn queue_or_bucket_does_not_repeat_its_export() {
         incident.redrive_an_export().await;
         incident.store(&incident.own_batch(0, &[5], &[]));
 
-        let refusal = incident.stops(&format!("leasehold redrive {from} --apply")).await;
+        let refusal =
+            incident.stops(&format!("leasehold redrive {from} --apply --out-of-order")).await;
         incident.run(advised(&refusal, PASS_OVER), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 3, 4, 5], "{from}");
         assert!(incident.storage().documents.is_empty(), "{from}");
@@ -86,7 +86,7 @@ async fn copy_of_a_file_is_not_repeated() {
     incident.run(APPLY, 0).await;
     incident.run("cp skipped copy", 0).await;
 
-    let refusal = incident.stops("leasehold redrive --from copy --apply").await;
+    let refusal = incident.stops("leasehold redrive --from copy --apply --out-of-order").await;
     incident.run(advised(&refusal, PASS_OVER), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
 }
@@ -94,7 +94,7 @@ async fn copy_of_a_file_is_not_repeated() {
 #[tokio::test]
 async fn piped_file_is_not_repeated() {
     let incident = Incident::with_four_records(&[]).await;
-    let piped = "cat skipped | leasehold redrive --from - --apply";
+    let piped = "cat skipped | leasehold redrive --from - --apply --out-of-order";
     incident.run(piped, 0).await;
     incident.stops(APPLY).await;
 
@@ -113,7 +113,7 @@ async fn trial_that_swallowed_an_export_loses_nothing() {
         incident.end_faults();
         assert!(incident.applied().await.is_empty());
 
-        let redrive = format!("leasehold redrive {from} --apply");
+        let redrive = format!("leasehold redrive {from} --apply --out-of-order");
         for options in ["--yes", "--yes --keep-going", "--yes --edit"] {
             incident.stops(&format!("{redrive} {options}")).await;
         }
@@ -133,8 +133,9 @@ async fn dropped_record_can_be_corrected_later() {
         assert_eq!(incident.applied().await, [1, 3, 4]);
 
         let incident = incident.editing_with("/: [134]$/d; s/?$//");
-        let refusal =
-            incident.stops(&format!("leasehold redrive {from} --edit --apply --yes")).await;
+        let refusal = incident
+            .stops(&format!("leasehold redrive {from} --edit --apply --out-of-order --yes"))
+            .await;
         incident.run(advised(&refusal, DELIVER), 0).await;
         assert_eq!(incident.applied().await, [1, 3, 4, 2], "{from}");
     }
@@ -158,8 +159,7 @@ async fn advice_does_not_repeat_the_batches_before_the_mark() {
     incident.run(&format!("{APPLY} --skip 1"), 0).await;
     incident.end_faults();
 
-    let refusal = incident.run(APPLY, 5).await;
-    assert_eq!(incident.applied().await, [1, 2]);
+    let refusal = incident.stops(APPLY).await;
     incident.run(advised(&refusal, DELIVER), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
 }
@@ -174,7 +174,8 @@ async fn unmarked_copies_of_marked_records_are_passed_over_too() {
         }
         incident.run_until_call(APPLY, 1, 1, incident.press_ctrl_c()).await;
 
-        let refusal = incident.stops(&format!("leasehold redrive {from} --apply")).await;
+        let refusal =
+            incident.stops(&format!("leasehold redrive {from} --apply --out-of-order")).await;
         incident.run(advised(&refusal, PASS_OVER), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 3, 4], "{from}");
     }
@@ -209,12 +210,12 @@ async fn partly_marked_aggregate_delivers_only_its_other_user_records() {
     incident.end_faults();
 
     let refusal = incident.stops(APPLY).await;
-    assert!(refusal.contains("has 1 marked record:"), "{refusal}");
+    assert!(refusal.contains("found 1 marked record in"), "{refusal}");
     let unseen = incident.run(&format!("{APPLY} --edit --unconfirmed delete"), 5).await;
     assert!(unseen.contains("it is a KPL aggregate"), "{unseen}");
     incident.run(advised(&refusal, PASS_OVER), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3]);
-    assert!(incident.stops(&format!("{APPLY} --deaggregate")).await.contains("has 3 marked"));
+    assert!(incident.stops(&format!("{APPLY} --deaggregate")).await.contains("found 3 marked"));
 }
 
 #[tokio::test]
@@ -236,7 +237,8 @@ async fn turning_transactions_on_or_off_repeats_nothing() {
 async fn half_finished_batch_of_a_queue_or_bucket_repeats() {
     for from in [QUEUE, BUCKET] {
         let incident = Incident::with_four_records(&[4]).await;
-        let error = incident.run(&format!("leasehold redrive {from} --apply"), 1).await;
+        let error =
+            incident.run(&format!("leasehold redrive {from} --apply --out-of-order"), 1).await;
         incident.run(advised(&error, "correct it"), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 3, 3, 4], "{from}");
         assert!(incident.world.dynamo.rows(TABLE).await.is_empty(), "{from}");
@@ -266,6 +268,6 @@ async fn mark_survives_a_lost_reply_and_a_shared_row() {
     assert!(!incident.printed().contains("warning"), "{}", incident.printed());
     assert_eq!(incident.world.dynamo.rows(TABLE).await.len(), 1);
     for line in [1, 2] {
-        assert!(incident.stops(&format!("{APPLY} --skip {line}")).await.contains("has 2 marked"));
+        assert!(incident.stops(&format!("{APPLY} --skip {line}")).await.contains("found 2 marked"));
     }
 }

@@ -1,11 +1,13 @@
 //! Redrives that fail, and the commands that their errors print (§redrive-names-repeats).
 //!
 //! A record's payload is its number, with a question mark if it is wrong. A table's item has its number as its id.
+//! The handler only appends, so a redrive takes `--out-of-order` unless its test has paused the reader.
 
 mod calls;
 mod causes;
 mod copies;
 mod destination;
+mod drops;
 mod edits;
 mod exits;
 mod fan_out_mappings;
@@ -16,6 +18,7 @@ mod marks;
 mod neglected;
 mod omitted;
 mod other_handler;
+mod other_messages;
 mod overlaps;
 mod parked_keys;
 mod paused;
@@ -28,11 +31,13 @@ mod signals;
 mod slow_credentials;
 mod storage;
 mod throttles;
+mod totals;
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
+use aws_sdk_dynamodb::types::AttributeValue;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use leasehold::Record;
@@ -51,6 +56,7 @@ const FILE: &str = "--from skipped";
 const QUEUE: &str = "--from arn:aws:sqs:us-east-1:123456789012:failed";
 const BUCKET: &str = "--from arn:aws:s3:::failed";
 const UNPARK: &str = "--unpark";
+const TABLES: &str = "LEASEHOLD_TRANSACTION_TABLES";
 
 /// A handler that appends each record's number to a list, and stops at a wrong record.
 #[derive(Default)]
@@ -148,6 +154,23 @@ impl Incident {
             silence,
             _target: target,
         }
+    }
+
+    /// The stream is paused, and no shard has gone past any batch. So a redrive needs no `--out-of-order`.
+    async fn at_rest(shards: usize) -> Self {
+        let incident = Self::start(shards).await;
+        for shard in 0..shards {
+            let row = [("checkpoint".to_owned(), AttributeValue::S("1".into()))];
+            let key = format!("{STREAM}:shardId-{shard:012}");
+            incident.world.dynamo.put_row(TABLE, &key, row.into()).await;
+        }
+        incident.tool.ok("pause").await;
+        incident
+    }
+
+    fn without(mut self, name: &str) -> Self {
+        self.tool.0.retain(|(other, _)| other != name);
+        self
     }
 
     fn with(mut self, name: &str, value: &str) -> Self {

@@ -15,7 +15,7 @@ async fn expiring_message_is_stored_again_and_then_delivered() {
     incident.store_text(message.clone());
     incident.storage().expiring.insert(1);
 
-    let line = format!("leasehold redrive {QUEUE} --apply --keep-going");
+    let line = format!("leasehold redrive {QUEUE} --apply --out-of-order --keep-going");
     incident.handler.lock().unwrap().is_broken = true;
     incident.run(&line, 1).await;
     let stored = Vec::from_iter(incident.storage().documents.values().cloned());

@@ -17,7 +17,7 @@ async fn failure_in(function: Option<&str>) -> Incident {
 async fn warning_names_both_handlers() {
     let incident = failure_in(Some("billing:live")).await;
     incident.run(&format!("leasehold redrive {QUEUE} --export exported"), 0).await;
-    for options in [FILE, "--from exported", "--from exported --apply --yes"] {
+    for options in [FILE, "--from exported", "--from exported --apply --out-of-order --yes"] {
         incident.run(&format!("leasehold redrive {options}"), 0).await;
         let printed = incident.printed();
         let both = format!("failed in {FUNCTION}:billing:live, but would go to lambda:worker");
@@ -29,7 +29,7 @@ async fn warning_names_both_handlers() {
 #[tokio::test]
 async fn warning_comes_once_before_the_editor_opens() {
     let incident = failure_in(Some("billing")).await.editing_with("s/: 1$/: 10/");
-    incident.run(&format!("leasehold redrive {FILE} --edit --apply --yes"), 0).await;
+    incident.run(&format!("leasehold redrive {FILE} --edit --apply --out-of-order --yes"), 0).await;
     let printed = incident.printed();
     let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
     assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");
@@ -38,12 +38,12 @@ async fn warning_comes_once_before_the_editor_opens() {
 #[tokio::test]
 async fn chosen_or_equal_handler_gives_no_warning() {
     for (function, options) in [
-        (Some("worker:live"), "--from skipped --apply"),
-        (None, "--from skipped --apply"),
-        (Some("billing"), "--from skipped --apply --handler lambda:worker"),
-        (Some("billing"), "--from skipped --apply -- cat"),
+        (Some("worker:live"), "--from skipped --apply --out-of-order"),
+        (None, "--from skipped --apply --out-of-order"),
+        (Some("billing"), "--from skipped --apply --out-of-order --handler lambda:worker"),
+        (Some("billing"), "--from skipped --apply --out-of-order -- cat"),
         (Some("billing"), "--from skipped --export copy"),
-        (Some("billing"), "--apply"),
+        (Some("billing"), "--apply --out-of-order"),
     ] {
         let incident = failure_in(function).await;
         incident.run(&format!("leasehold redrive {options}"), 0).await;
@@ -56,7 +56,7 @@ async fn chosen_or_equal_handler_gives_no_warning() {
 async fn terminal_asks_before_another_handler_gets_a_file() {
     let incident = failure_in(Some("billing")).await;
     let file = incident.folder.path().join("skipped");
-    let line = format!("leasehold redrive --from {} --apply", file.display());
+    let line = format!("leasehold redrive --from {} --apply --out-of-order", file.display());
     assert_eq!(answer(&incident, &line, "n\n", async {}).await, Some(5));
     assert_ne!(answer(&incident, &line, "\x03", async {}).await, Some(0));
     assert!(incident.applied().await.is_empty());
@@ -70,7 +70,9 @@ async fn only_copy_goes_to_another_handler_only_with_consent() {
     let play = async |from: &str| {
         let incident = failure_in(Some("worker")).await;
         for target in ["--handler lambda:other", "-- cat", "--runtime -- cat", "--edit -- cat"] {
-            incident.run(&format!("leasehold redrive {from} --apply {target}"), 5).await;
+            incident
+                .run(&format!("leasehold redrive {from} --apply --out-of-order {target}"), 5)
+                .await;
             let printed = incident.printed();
             assert!(printed.contains(&format!("lambda:worker {LOSS}")), "{printed}");
             assert_eq!(incident.storage().documents.len(), 1);
@@ -79,13 +81,15 @@ async fn only_copy_goes_to_another_handler_only_with_consent() {
 
         // As the warning advises for a trial.
         incident.run(&format!("leasehold redrive {from} --export copy"), 0).await;
-        incident.run("leasehold redrive --from copy --apply -- tee trial", 0).await;
+        incident.run("leasehold redrive --from copy --apply --out-of-order -- tee trial", 0).await;
         assert_eq!(incident.read("trial").lines().count(), 1);
-        incident.run(&format!("leasehold redrive {from} --apply"), 0).await;
+        incident.run(&format!("leasehold redrive {from} --apply --out-of-order"), 0).await;
         assert_eq!(incident.applied().await, [1]);
 
         incident.store(&incident.batch(0, &[2], &[]));
-        incident.run(&format!("leasehold redrive {from} --apply --yes -- cat"), 0).await;
+        incident
+            .run(&format!("leasehold redrive {from} --apply --out-of-order --yes -- cat"), 0)
+            .await;
         assert!(incident.printed().contains(LOSS) && incident.storage().documents.is_empty());
     };
     tokio::join!(play(QUEUE), play(BUCKET));
@@ -96,11 +100,13 @@ async fn batches_name_the_handler_if_no_setting_does() {
     let mut incident = failure_in(Some("worker")).await;
     incident.tool.0.retain(|(name, _)| name != "LEASEHOLD_HANDLER");
     for target in ["--handler lambda:other", "-- cat"] {
-        let error = incident.run(&format!("leasehold redrive {QUEUE} --apply {target}"), 5).await;
+        let error = incident
+            .run(&format!("leasehold redrive {QUEUE} --apply --out-of-order {target}"), 5)
+            .await;
         assert!(error.contains(&format!("function:worker {LOSS}")), "{error}");
         assert!(incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty());
     }
-    incident.run("leasehold redrive --apply --handler lambda:worker", 0).await;
+    incident.run("leasehold redrive --apply --out-of-order --handler lambda:worker", 0).await;
     assert_eq!(incident.applied().await, [1]);
 }
 
@@ -113,7 +119,8 @@ async fn batches_name_the_handler_of_a_reader_that_is_configured_in_code() {
     let lambda = serve(axum::Router::new().fallback(answer)).await;
     let incident = incident.with("AWS_ENDPOINT_URL_LAMBDA", &lambda);
     let rows = format!("--stream {STREAM} --table {TABLE}");
-    let line = format!("leasehold --function reader redrive {rows} {QUEUE} --apply -- cat");
+    let line =
+        format!("leasehold --function reader redrive {rows} {QUEUE} --apply --out-of-order -- cat");
     assert!(incident.run(&line, 5).await.contains(LOSS));
     assert!(incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty());
 }
@@ -131,7 +138,7 @@ async fn own_function_a_file_and_a_reader_without_one_ask_nothing() {
     ] {
         let incident =
             failure_in(Some("worker")).await.with(&format!("LEASEHOLD_{variable}"), value);
-        incident.run(&format!("leasehold redrive --apply {target}"), 0).await;
+        incident.run(&format!("leasehold redrive --apply --out-of-order {target}"), 0).await;
         assert!(!incident.printed().contains(LOSS), "{target}: {}", incident.printed());
         assert!(incident.storage().documents.is_empty(), "{target}");
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const APPLY: &str = "leasehold redrive --include-mapping --apply --yes";
+const APPLY: &str = "leasehold redrive --include-mapping --apply --out-of-order --yes";
 
 /// A mapping has given up these ranges of the records 1, 2 and 3. The handler fails on the record 3.
 async fn given_up(ranges: [[usize; 2]; 3]) -> Incident {
@@ -48,7 +48,7 @@ async fn readers_batch_without_a_receipt_needs_yes() {
     for from in [QUEUE, FILE] {
         let incident = Incident::start(1).await.with("LEASEHOLD_TRANSACTION_TABLES", "lists");
         incident.store(&incident.batch(0, &[1], &[]));
-        let line = format!("leasehold redrive {from} --apply");
+        let line = format!("leasehold redrive {from} --apply --out-of-order");
         let error = incident.run(&line, 5).await;
         assert!(
             incident.printed().contains("1 batch without a receipt") && error.contains("--yes"),

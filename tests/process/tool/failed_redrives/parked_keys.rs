@@ -1,7 +1,5 @@
 //! A redrive of only some batches while keys are parked, which can deliver a key's records out of order.
 
-use aws_sdk_dynamodb::types::AttributeValue;
-
 use super::mappings::{EDITOR_OPENS, answer};
 use super::*;
 
@@ -88,7 +86,7 @@ async fn unknown_shard_is_refused_and_an_expired_one_is_not() {
     }
     assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
 
-    incident.run(&format!("{APPLY} --shard 0,5,6"), 0).await;
+    incident.run(&format!("{APPLY} --out-of-order --shard 0,5,6"), 0).await;
     assert_eq!(incident.applied().await, [1, 2]);
 }
 
@@ -106,7 +104,7 @@ async fn whole_redrive_or_dry_run_gives_no_warning() {
 async fn selection_without_parked_keys_gives_no_warning() {
     for options in ["--skip 1", "--shard 1"] {
         let incident = given_up_across_a_split().await;
-        incident.run(&format!("{APPLY} {QUEUE} {options}"), 0).await;
+        incident.run(&format!("{APPLY} --out-of-order {QUEUE} {options}"), 0).await;
         assert!(!incident.printed().contains(WARNING), "{options}: {}", incident.printed());
         assert_eq!(incident.applied().await, [3]);
     }
@@ -148,8 +146,6 @@ async fn unpark_of_a_standard_queue_advises_a_repair_only_if_keys_are_parked() {
     assert!(parked.contains(&format!("run `leasehold pause --wait`, `{APPLY}`")), "{parked}");
 
     let unparked = refusal(given_up_across_a_split().await).await;
-    let advice = format!(
-        "only if the handler just counts, run `{APPLY}`; for any other handler, follow \"Overtaken records\""
-    );
+    let advice = format!("no key is parked, so run `{APPLY}`");
     assert!(unparked.contains(&advice) && !unparked.contains("--release"), "{unparked}");
 }

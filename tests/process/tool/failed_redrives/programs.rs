@@ -19,7 +19,10 @@ async fn redrive_printing(incident: &Incident, output: &str, code: i32) -> Strin
     incident.store(&incident.batch(0, &[1], &[]));
     std::fs::write(incident.folder.path().join("output"), output).unwrap();
     let error = incident
-        .run("leasehold redrive --apply --yes -- sh -c 'cat >/dev/null; cat output'", code)
+        .run(
+            "leasehold redrive --apply --out-of-order --yes -- sh -c 'cat >/dev/null; cat output'",
+            code,
+        )
         .await;
     assert_eq!(incident.storage().documents.is_empty(), code == 0, "{output}\n{error}");
     error
@@ -31,7 +34,9 @@ async fn program_that_reads_no_batch_is_rejected() {
         let incident = with_bare_handler().await.with("LEASEHOLD_TRANSACTION_TABLES", tables);
         for from in [QUEUE, BUCKET, FILE] {
             for options in ["", "--keep-going", "--concurrency 2"] {
-                let line = format!("leasehold redrive {from} --apply --yes {options} -- sh app.py");
+                let line = format!(
+                    "leasehold redrive {from} --apply --out-of-order --yes {options} -- sh app.py"
+                );
                 let error = incident.run(&line, 2).await;
                 assert!(error.contains("use --runtime with"), "{error}");
                 for misleading in ["interrupted", "may repeat", "continue with"] {
@@ -53,7 +58,7 @@ async fn program_that_reads_only_a_part_is_rejected() {
         let documents = incident.batch(0, &numbers, &[]);
         incident
             .store_text(documents.documents(Fit::within(1 << 20)).next().unwrap().unwrap().json);
-        let redrive = "leasehold redrive --apply --batch-size 1000";
+        let redrive = "leasehold redrive --apply --out-of-order --batch-size 1000";
         for options in [QUEUE, BUCKET, FILE, "--keep-going"] {
             let line = format!("{redrive} {options} -- dd bs={part} count=1");
             let error = incident.run(&line, 2).await;
@@ -73,12 +78,15 @@ async fn program_that_reads_only_a_part_is_rejected() {
 async fn final_line_feed_may_stay_unread() {
     let incident = Incident::start(1).await.with("LEASEHOLD_HANDLER", "count");
     incident.store(&incident.batch(0, &[1], &[]));
-    incident.run(&format!("leasehold redrive {FILE} --apply -- tee event"), 0).await;
+    incident.run(&format!("leasehold redrive {FILE} --apply --out-of-order -- tee event"), 0).await;
     let length = incident.read("event").len();
     let incident = Incident::start(1).await.with("LEASEHOLD_HANDLER", "count");
     incident.store(&incident.batch(0, &[1], &[]));
     for (unread, code) in [(2, 2), (1, 0)] {
-        let line = format!("leasehold redrive --apply -- dd bs=1 count={}", length - unread);
+        let line = format!(
+            "leasehold redrive --apply --out-of-order -- dd bs=1 count={}",
+            length - unread
+        );
         incident.run(&line, code).await;
         assert_eq!(incident.storage().documents.is_empty(), code == 0);
     }
@@ -87,22 +95,23 @@ async fn final_line_feed_may_stay_unread() {
 #[tokio::test]
 async fn rejected_program_leaves_no_pause_of_unpark() {
     let incident = with_bare_handler().await;
-    incident.run("leasehold redrive --apply --unpark --yes -- sh app.py", 2).await;
+    incident.run("leasehold redrive --apply --unpark --out-of-order --yes -- sh app.py", 2).await;
     assert!(!incident.tool.ok("status").await.contains("PAUSED"));
 
-    incident.run("leasehold redrive --apply --unpark", 0).await;
+    incident.run("leasehold redrive --apply --unpark --out-of-order", 0).await;
     assert_eq!(incident.applied().await.len(), 3);
 }
 
 #[tokio::test]
 async fn rejection_names_the_file_that_has_the_edits() {
     let incident = with_bare_handler().await.editing_with("s/: 1$/: 10/");
-    let error =
-        incident.run(&format!("leasehold redrive {FILE} --edit --apply -- sh app.py"), 2).await;
+    let error = incident
+        .run(&format!("leasehold redrive {FILE} --edit --apply --out-of-order -- sh app.py"), 2)
+        .await;
     assert!(!error.contains("-- sh app.py"), "{error}");
 
     let from = advised(&error, "the corrected command");
-    incident.run(&format!("leasehold redrive {from} --apply"), 0).await;
+    incident.run(&format!("leasehold redrive {from} --apply --out-of-order"), 0).await;
     assert!(incident.applied().await.contains(&10));
 }
 
@@ -110,7 +119,9 @@ async fn rejection_names_the_file_that_has_the_edits() {
 async fn command_true_discards_the_records() {
     for program in ["true", "/usr/bin/true"] {
         let incident = with_bare_handler().await;
-        incident.run(&format!("leasehold redrive --apply --yes -- {program}"), 0).await;
+        incident
+            .run(&format!("leasehold redrive --apply --out-of-order --yes -- {program}"), 0)
+            .await;
         assert!(incident.printed().contains("3 records applied"), "{}", incident.printed());
         assert!(incident.storage().documents.is_empty());
     }

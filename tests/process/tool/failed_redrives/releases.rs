@@ -1,8 +1,6 @@
 //! The releases of parked keys that would overtake stored records, and those that would not (§release-after-redrive,
 //! §unpark-after-redrive).
 
-use aws_sdk_dynamodb::types::AttributeValue;
-
 use super::*;
 
 /// In the stream's account, where the tool looks for a handler that is given by name.
@@ -132,7 +130,9 @@ async fn redrive_waits_for_the_older_batches_of_a_renamed_table() {
     });
 
     let error = incident.run("leasehold redrive --apply", 5).await;
-    incident.run(advised(&error, "older table"), 0).await;
+    // The old table has no rows, so nothing shows that the batch's key is parked.
+    let error = incident.run(advised(&error, "older table"), 5).await;
+    incident.run(advised(&error, "--out-of-order"), 0).await;
     incident.run("leasehold redrive --apply", 0).await;
     incident.tool.ok("parked --release key").await;
     assert_eq!(incident.applied().await, [1, 2]);

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const APPLY: &str = "leasehold redrive --apply";
+const APPLY: &str = "leasehold redrive --apply --out-of-order";
 const CAUSE: &str = "has batchItemFailures misspelled, nested or inside a string";
 
 /// The records 1 and 2, whose sequence numbers are the same, and a handler that always gives this reply.

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const APPLY: &str = "leasehold redrive --from skipped --apply";
+const APPLY: &str = "leasehold redrive --from skipped --apply --out-of-order";
 
 impl Incident {
     async fn with_two_batches() -> Self {
@@ -64,7 +64,7 @@ async fn call_that_ran_is_named_although_lambda_refuses_its_retries() {
     let incident = Incident::with_two_batches().await;
     let mut once = Some((2, outage()));
     incident.fail_calls(move |_| once.take().or_else(|| Some((0, Reply::throttled()))));
-    let error = incident.run(&format!("leasehold redrive {QUEUE} --apply"), 1).await;
+    let error = incident.run(&format!("leasehold redrive {QUEUE} --apply --out-of-order"), 1).await;
     assert_eq!(incident.named_batches(), ["1"]);
 
     incident.end_faults();

@@ -32,7 +32,9 @@ async fn signal_twice(first: &str, gap: Duration, second: &str) -> (Option<i32>,
     let incident = Incident::of_two_batches().await.with("LEASEHOLD_TRANSACTION_TABLES", "lists");
     let gate = Gate::new();
     let held = incident.lambda.rule(Rule::on("Invoke").hold_reply(&gate));
-    let mut command = tokio::process::Command::from(incident.tool.command("redrive --apply --yes"));
+    let mut command = tokio::process::Command::from(
+        incident.tool.command("redrive --apply --out-of-order --yes"),
+    );
     let mut process = command.stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     held.hit(1).await;
 
@@ -74,7 +76,7 @@ async fn later_or_different_signal_kills_a_transactional_redrive() {
 async fn second_signal_during_a_functions_call_lets_the_batch_end() {
     let trial = async |from: &str| {
         let incident = Incident::of_two_batches().await;
-        let line = format!("leasehold redrive {from} --apply");
+        let line = format!("leasehold redrive {from} --apply --out-of-order");
         let press_twice = async {
             incident.press_ctrl_c().await;
             incident.press_again(WAITING).await;
@@ -97,7 +99,9 @@ async fn third_signal_quits_with_a_warning() {
         incident.press_again(WAITING).await;
         incident.press_again("wait for the function's timeout plus 10 s").await;
     };
-    incident.run_until_call("leasehold redrive --apply", 130, 1, press_three_times).await;
+    incident
+        .run_until_call("leasehold redrive --apply --out-of-order", 130, 1, press_three_times)
+        .await;
     assert_eq!(incident.storage().documents.len(), 2);
 }
 
@@ -113,7 +117,7 @@ async fn second_signal_quits_while_no_call_is_running() {
         incident.press_ctrl_c().await;
         incident.press_again("repeat it to quit at once").await;
     };
-    let line = format!("leasehold redrive {QUEUE} --apply");
+    let line = format!("leasehold redrive {QUEUE} --apply --out-of-order");
     tokio::join!(incident.run(&line, 130), press_twice);
     assert!(!incident.printed().contains(WAITING), "{}", incident.printed());
 }

@@ -8,7 +8,7 @@ use axum::response::IntoResponse;
 
 use super::*;
 
-const REPAIR: &str = "leasehold redrive --apply --unpark --yes";
+const REPAIR: &str = "leasehold redrive --apply --unpark --out-of-order --yes";
 const NOTE: &str = "waiting up to 120 s for the credential_process of the profile vault";
 
 /// Each start gives new keys. Only the first is fast, and its keys expire at `FIRST_EXPIRY`.

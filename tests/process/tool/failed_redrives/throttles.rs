@@ -71,7 +71,7 @@ async fn lambdas_throttle_gets_neither_a_smaller_batch_nor_a_minute() {
         let incident = Incident::start(1).await;
         incident.store(&incident.batch(0, numbers, &[]));
         incident.fail_calls(|_| Some((0, Reply::throttled())));
-        let command = format!("leasehold redrive {QUEUE} --apply");
+        let command = format!("leasehold redrive {QUEUE} --apply --out-of-order");
         let error = incident.run(&command, 1).await;
         assert_eq!(advised(&error, ""), command);
         let printed = incident.printed();
@@ -91,7 +91,7 @@ async fn retries_of_single_records_are_announced_once() {
         calls += 1;
         if calls % 2 == 1 { accepting(0)(numbers) } else { None }
     });
-    incident.run("leasehold redrive --apply", 0).await;
+    incident.run("leasehold redrive --apply --out-of-order", 0).await;
     assert_eq!(incident.printed().matches(RETRYING).count(), 1, "{}", incident.printed());
     assert_eq!(incident.applied().await, [1, 2]);
 }
@@ -115,8 +115,8 @@ async fn throttled_redrive_finishes_with_its_first_help() {
         assert_eq!(incident.applied().await[repeated..], numbers);
     };
     tokio::join!(
-        Box::pin(play(QUEUE, "--apply")),
-        Box::pin(play(BUCKET, "--apply --batch-size 100")),
-        Box::pin(play(FILE, "--apply --keep-going"))
+        Box::pin(play(QUEUE, "--apply --out-of-order")),
+        Box::pin(play(BUCKET, "--apply --out-of-order --batch-size 100")),
+        Box::pin(play(FILE, "--apply --out-of-order --keep-going"))
     );
 }

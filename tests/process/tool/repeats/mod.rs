@@ -145,10 +145,10 @@ async fn second_redrive_stops_under_any_name() {
     let original = desk.read("skipped");
     desk.run(APPLY, 0).await;
     let printed = desk.refuses(APPLY).await;
-    assert!(printed.contains(&format!("batch 1 of {SHARD} has 2 marked records")), "{printed}");
+    assert!(printed.contains("found 4 marked records in 2 batches"), "{printed}");
     let row = desk.world.dynamo.rows(TABLE).await.into_values().next().unwrap();
     let marked_at = Timestamp::from_millis(row["marked_at"].as_n().unwrap().parse().unwrap());
-    assert!(printed.contains(&format!(" at {marked_at}, possibly in a trial")), "{printed}");
+    assert!(printed.contains(&format!(" {marked_at}")), "{printed}");
 
     symlink(desk.path("skipped"), desk.path("link")).unwrap();
     desk.refuses("redrive --from link --apply").await;
@@ -199,7 +199,7 @@ async fn edited_file_of_a_dry_run_shares_the_marks() {
     desk.run("redrive --from skipped --edit --unconfirmed delete", 0).await;
 
     let apply = format!("redrive --from {} --apply", desk.saved("edited-")[0]);
-    assert!(desk.refuses(&format!("{apply} --shard 1")).await.contains("batch 2 of"));
+    assert!(desk.refuses(&format!("{apply} --shard 1")).await.contains("2 marked records in 1"));
     desk.run(&format!("{apply} --unconfirmed delete"), 0).await;
     assert_eq!(desk.applied(), [3, 4, 10, 2]);
 }
@@ -219,7 +219,7 @@ async fn edit_of_a_selection_marks_only_its_batches() {
     let desk = Desk::start().await;
     desk.save(&[(1, [3, 4]), (0, [1, 2])]);
     desk.run(&format!("{APPLY} --edit --shard 0"), 0).await;
-    assert!(desk.refuses(APPLY).await.contains("batch 2 of"));
+    assert!(desk.refuses(APPLY).await.contains("2 marked records in 1 batch"));
 
     desk.run(&format!("{APPLY} --skip 2"), 0).await;
     assert_eq!(desk.applied(), [10, 2, 3, 4]);
@@ -235,7 +235,7 @@ async fn after_a_failure_only_applied_records_are_marked() {
     desk.fail_at(Some(2));
     desk.run(APPLY, 1).await;
     desk.fail_at(None);
-    assert!(desk.refuses(APPLY).await.contains("has 1 marked record:"));
+    assert!(desk.refuses(APPLY).await.contains("found 1 marked record in"));
 
     desk.run(&format!("redrive --from {} --apply", desk.saved("kept-")[0]), 0).await;
     assert_eq!(desk.applied(), [1, 2, 3, 4]);
