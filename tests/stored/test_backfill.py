@@ -12,7 +12,7 @@ STORED = HERE / "v5"
 
 def redrive(account: CountingAccount, document: str):
     account.client("sqs").send_message(QueueUrl=account.queue, MessageBody=(STORED / document).read_text())
-    return account.run_tool("redrive", f"--from={QUEUE}", "--apply", "--json")
+    return account.run_tool("redrive", f"--from={QUEUE}", "--apply", "--out-of-order", "--json")
 
 
 def owed(account: CountingAccount):

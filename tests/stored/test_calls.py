@@ -54,6 +54,6 @@ class InvalidRecord(unittest.TestCase):
 
     def test_the_message_and_its_exported_copy_apply_it_once(self) -> None:
         for source in QUEUE, "exported.jsonl":
-            result = self.account.run_tool("redrive", f"--from={source}", "--apply")
+            result = self.account.run_tool("redrive", f"--from={source}", "--apply", "--out-of-order")
             self.assertEqual(result.returncode, 0, result.stderr)
             self.assertEqual(self.account.totals(), {"c": 1})

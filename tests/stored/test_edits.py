@@ -13,7 +13,7 @@ class Edits(unittest.TestCase):
         account.load_rows("v7", f"{situation}:")
         for file in files:
             shutil.copy(HERE / "v7" / file, account.folder)
-            result = account.run_tool("redrive", f"--from={file}", "--apply")
+            result = account.run_tool("redrive", f"--from={file}", "--apply", "--out-of-order")
             self.assertEqual(result.returncode, 0, result.stderr)
         return account.totals()
 

@@ -31,7 +31,7 @@ class Receipts(unittest.TestCase):
         else:
             account.client("sqs").send_message(QueueUrl=account.queue, MessageBody=path.read_text())
             options = [f"--from={QUEUE}"]
-        result = account.run_tool("redrive", *options, "--apply", "--json")
+        result = account.run_tool("redrive", *options, "--apply", "--out-of-order", "--json")
         self.assertEqual(result.returncode, code, result.stderr)
         return json.loads(result.stdout)
 

@@ -49,7 +49,7 @@ class Note(unittest.TestCase):
         self.assertEqual(self.account.target_events, [])
 
     def test_the_records_are_delivered_with_consent(self) -> None:
-        self.assertIn("5 records applied", self.redrive(0, "--apply", "--yes"))
+        self.assertIn("5 records applied", self.redrive(0, "--apply", "--out-of-order", "--yes"))
         note = "exported.jsonl.redriven"
         self.assertEqual((self.account.folder / note).read_bytes(), (HERE / "v16" / note).read_bytes())
 
@@ -63,14 +63,15 @@ class Marks(unittest.TestCase):
             self.account.client("dynamodb").put_item(TableName="leases", Item=row)
 
     def redrive(self, code: int, *options: str) -> str:
-        return self.account.tool(code, "redrive", "--from=marked.jsonl", "--apply", "--deaggregate", *options)
+        redrive = ["redrive", "--from=marked.jsonl", "--apply", "--out-of-order", "--deaggregate"]
+        return self.account.tool(code, *redrive, *options)
 
     def owed(self) -> int:
         return json.loads(self.account.tool(0, "status", "--json").splitlines()[0])["owed"]["records"]
 
     def test_each_target_stops_at_its_own_marks(self) -> None:
-        self.assertIn("has 2 marked records", self.redrive(5, "--yes"))
-        self.assertIn("has 5 marked records", self.redrive(5, "--yes", "--", "cat"))
+        self.assertIn("found 2 marked records", self.redrive(5, "--yes"))
+        self.assertIn("found 5 marked records", self.redrive(5, "--yes", "--", "cat"))
         self.assertEqual(self.account.target_events, [])
 
     def test_the_unmarked_records_are_owed_until_they_are_delivered(self) -> None:

@@ -31,7 +31,7 @@ class SharedDestination(unittest.TestCase):
 
     def redrive(self, source: str, *options: str) -> tuple[int, Any]:
         """The number of delivered records, and the batches that were left for each other table."""
-        result = self.account.run_tool("redrive", f"--from={source}", "--apply", "--json", *options)
+        result = self.account.run_tool("redrive", f"--from={source}", "--apply", "--out-of-order", "--json", *options)
         self.assertEqual(result.returncode, 0, result.stderr)
         report = json.loads(result.stdout)
         return report["delivered"], report.get("left_of_tables")
