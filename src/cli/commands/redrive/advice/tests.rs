@@ -4,6 +4,7 @@ use clap::Parser;
 
 use super::*;
 use crate::cli::operator::redrive::KeptFile;
+use crate::time::Timestamp;
 
 const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:failed";
 const FIFO: &str = "arn:aws:sqs:us-east-1:123456789012:failed.fifo";
@@ -227,7 +228,7 @@ fn advice_for_marks() {
             kind: ErrorKind::Marked,
             state: StateAtFailure { rest: saved(), marked: 3, ..begun() },
             expected: "
-                help: if you are not sure, deliver the marked records with `leasehold redrive --from kept --apply --unconfirmed apply`, which may repeat them
+                help: if you are not sure, deliver the marked records again with `leasehold redrive --from kept --apply --unconfirmed apply`; a handler that adds may then count them twice, and a handler that overwrites may end with OLD values
                 help: only if the real handler has had ALL marked records, in every batch, pass over them with `leasehold redrive --from kept --apply --unconfirmed delete`",
         },
         Case {
@@ -236,7 +237,7 @@ fn advice_for_marks() {
             kind: ErrorKind::Marked,
             state: StateAtFailure::default(),
             expected: "
-                help: if you are not sure, deliver the marked records with `leasehold redrive --edit --apply --unconfirmed apply`, which may repeat them
+                help: if you are not sure, deliver the marked records again with `leasehold redrive --edit --apply --unconfirmed apply`; a handler that adds may then count them twice, and a handler that overwrites may end with OLD values
                 help: only if the real handler has had ALL marked records, in every batch, pass over them with `leasehold redrive --edit --apply --unconfirmed delete`",
         },
         // With transactions, the tool would refuse `--edit` beside `--unconfirmed`.
@@ -246,7 +247,7 @@ fn advice_for_marks() {
             kind: ErrorKind::Marked,
             state: StateAtFailure::default(),
             expected: "
-                help: if you are not sure, deliver the marked records with `leasehold redrive --apply --unconfirmed apply`, which may repeat them
+                help: if you are not sure, deliver the marked records again with `leasehold redrive --apply --unconfirmed apply`; a handler that adds may then count them twice, and a handler that overwrites may end with OLD values
                 help: only if the real handler has had ALL marked records, in every batch, pass over them with `leasehold redrive --apply --unconfirmed delete`",
         },
         Case {
@@ -257,6 +258,83 @@ fn advice_for_marks() {
             expected: "
                 note: the rest is NOT saved, so the next redrive stops at the marks of the 3 records that this one has applied
                 help: continue with `leasehold redrive --apply`",
+        },
+    ]);
+}
+
+#[test]
+fn advice_for_the_order_of_records() {
+    let overtaken =
+        ErrorKind::Overtaken { replay_start: Some(Timestamp::from_millis(1_700_000_000_123)) };
+    check([
+        Case {
+            from: QUEUE,
+            options: "--apply",
+            kind: ErrorKind::NotPaused,
+            state: begun(),
+            expected: "
+                help: if the handler only counts or appends, or ignores old records, run `leasehold redrive --apply --out-of-order`
+                help: otherwise run `leasehold pause --wait`, and repeat this command",
+        },
+        // The parser refuses `--replay` beside `--edit` and `--unpark`.
+        Case {
+            from: BUCKET,
+            options: "--edit --apply --unpark",
+            kind: overtaken,
+            state: begun(),
+            expected: r#"
+                help: if the handler only counts or appends, or ignores old records, run `leasehold redrive --edit --apply --unpark --out-of-order`
+                help: if the records are valid, and the handler only upserts or deletes by partition key and stores no ids of handled records, run `leasehold redrive --apply --replay`; after `resume`, all shards repeat their records since 2023-11-14T22:13:20.123Z
+                help: for any other handler, follow "Repair without a replay" in docs/repairs.md
+                help: if you do not know how the handler writes, resume and ask its author today; the records stay where they are"#,
+        },
+        // Keys are parked, which `--replay` refuses.
+        Case {
+            from: QUEUE,
+            options: "--apply",
+            kind: ErrorKind::Overtaken { replay_start: None },
+            state: begun(),
+            expected: r#"
+                help: if the handler only counts or appends, or ignores old records, run `leasehold redrive --apply --out-of-order`
+                help: if the records are valid, and the handler only upserts or deletes by partition key and stores no ids of handled records, follow "Replay" in docs/wrong-data.md
+                help: for any other handler, follow "Repair without a replay" in docs/repairs.md
+                help: if you do not know how the handler writes, resume and ask its author today; the records stay where they are"#,
+        },
+    ]);
+}
+
+#[test]
+fn advice_for_records_that_fail_before_a_replay() {
+    check([
+        Case {
+            from: FIFO,
+            options: "--apply --replay",
+            kind: records(),
+            state: begun(),
+            expected: "
+                note: the failed records are from batch 7
+                help: if a record is wrong, set the wrong records aside with `leasehold redrive --apply --replay --keep-going`
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply --replay`",
+        },
+        Case {
+            from: QUEUE,
+            options: "--apply --replay --keep-going",
+            kind: records(),
+            state: begun(),
+            expected: r#"
+                help: if those records are malformed, do not replay again: run `leasehold resume`, wait until the reader has caught up, and follow "Repair without a replay" in docs/repairs.md
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply --replay --keep-going`"#,
+        },
+        // With parking, `--keep-going` has no effect on a FIFO queue.
+        Case {
+            from: FIFO,
+            options: "--apply --replay",
+            kind: records(),
+            state: StateAtFailure { keeps_order: true, has_parking: true, ..begun() },
+            expected: r#"
+                note: the failed records are from batch 7
+                help: if those records are malformed, do not replay again: run `leasehold resume`, wait until the reader has caught up, and follow "Repair without a replay" in docs/repairs.md
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --apply --replay`"#,
         },
     ]);
 }
