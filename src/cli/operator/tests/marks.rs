@@ -91,7 +91,7 @@ async fn row_is_spent_14_days_after_its_last_mark() {
         sleep(14 * DAY - secs(60)).await;
         assert_eq!(skipped.owed_and_spent().await, (0, 0));
         let again = skipped.redrive(Marking::default(), accepting()).await;
-        assert_fails(again, Exit::Refused, "has 3 marked records");
+        assert_fails(again, Exit::Refused, "3 marked records in 1 batch");
         sleep(secs(120)).await;
         assert_eq!(skipped.owed_and_spent().await, (0, 1));
     }
