@@ -29,9 +29,9 @@ struct Skipped {
 
 impl Skipped {
     async fn of(stream: &str) -> Self {
-        let site = Site::named(stream, 1);
-        // The write of a receipt or a mark is repeated until it gets a reply.
-        site.link.loses_replies.store(false, Ordering::SeqCst);
+        let mut site = Site::named(stream, 1);
+        // `skip` moves the shard and issues the receipt in one transaction, whatever the reader's settings are.
+        site.context.store = Arc::new(Bank::over(&site.table));
         let shard = site.stream.shards().pop().unwrap();
         for letter in ["a", "b", "c"] {
             site.stream.put(&shard, letter, letter).unwrap();

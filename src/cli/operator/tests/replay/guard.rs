@@ -92,7 +92,8 @@ async fn key_that_was_released_since_the_survey_is_not_protected() {
 
 async fn release(outage: &Outage, key: &str) {
     outage.pause().await;
-    leases::unpark(outage.context(), &outage.shop.site.survey().await, key).await.unwrap();
+    let key = outage.shop.record(key, 1).partition_key.unwrap();
+    leases::unpark(outage.context(), &outage.shop.site.survey().await, &key).await.unwrap();
     outage.resume().await;
 }
 
