@@ -46,7 +46,7 @@ impl Editor {
             Err(error) => format!("cannot be started ({error})"),
         };
         let text = format!(
-            "the editor {:?} {problem}: see VISUAL and EDITOR; nothing was changed",
+            "the editor {:?} {problem}, so nothing was changed. Check VISUAL and EDITOR",
             self.0
         );
         Err(ToolError::new(Exit::Failed, text))
