@@ -61,8 +61,7 @@ impl Http2Driver {
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         let closed = Pin::new(&mut self.connection).poll(context);
-        // A broken connection fails the next read, after any GOAWAY that says which requests ran.
-        let _ = self.transport.poll_uncork(context);
+        self.transport.uncork(context);
         closed
     }
 }

@@ -30,6 +30,8 @@ const LARGE_POOL: usize = 32;
 /// for minutes, even after the process has died. The request could then arrive after its retry, and write last
 /// (§calls-never-overlap). The retry's wait allows 10 s for a late start, and a stall takes about half of that.
 ///
+/// A network failure of about 3 s is enough, because the kernel doubles its wait before each retransmission.
+///
 /// A long call, or a slow or frozen process, leaves the kernel nothing to send, so it is no stall. But the kernel also
 /// ends a call after one unanswered keep-alive probe, when the next probe is due 75 s later.
 const LONGEST_STALL: Duration = Duration::from_secs(5);

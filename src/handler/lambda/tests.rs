@@ -1,11 +1,13 @@
 //! The handler against mocked replies of Lambda.
 
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 
 use aws_sdk_lambda::config::{BehaviorVersion, Config, Credentials};
 use aws_sdk_lambda::operation::invoke::InvokeInput;
 use aws_smithy_mocks::{MockResponseInterceptor, Rule, RuleMode, create_mock_http_client, mock};
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
+use aws_smithy_runtime_api::client::result::ConnectorError;
 use aws_smithy_runtime_api::http::StatusCode;
 use aws_smithy_types::body::SdkBody;
 use serde_json::Value;
@@ -13,7 +15,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::handler::testing::{STREAM_ARN, batch, batch_until, plain};
-use crate::handler::{FailureKind, WritesFault};
+use crate::handler::{BatchContext, FailureKind, WritesFault};
 use crate::record::Record;
 
 /// A mocked function that gives its replies in order.
@@ -528,6 +530,35 @@ async fn a_lost_reply_is_no_attempt_if_it_had_waited_for_memory() {
         let error = target
             .lost_reply(&batch([plain(1)]), LostBody { error: "it was reset".into(), has_waited });
         assert!(error.kind() == kind && error.text().contains("it was reset"), "{error:?}");
+    }
+}
+
+/// §what-is-an-attempt
+#[seeded::test]
+async fn only_a_runs_stalled_call_is_no_attempt() {
+    let target = MockFunction::answering(&[]).target;
+    let of_socket = |kind: ErrorKind| {
+        SdkError::dispatch_failure(ConnectorError::io(std::io::Error::from(kind).into()))
+    };
+    let in_body = std::io::Error::from(ErrorKind::TimedOut);
+    let in_body = SdkError::response_error(in_body, answer(200, &[], "").http());
+    for (error, kind_in_run) in [
+        (of_socket(ErrorKind::TimedOut), FailureKind::NotTried),
+        (of_socket(ErrorKind::HostUnreachable), FailureKind::NotTried),
+        (in_body, FailureKind::NotTried),
+        (of_socket(ErrorKind::ConnectionReset), FailureKind::Failed),
+        (SdkError::timeout_error("the reader's own timeout"), FailureKind::Failed),
+    ] {
+        let in_run = target.handler_error(&batch([plain(1)]), &error, true);
+        assert_eq!(in_run.kind(), kind_in_run, "{error:?}");
+        assert!(in_run.text().contains("LEASEHOLD_TARGET_TIMEOUT_MS"), "{in_run:?}");
+
+        // A redrive or a backfill stops at an unanswered call.
+        let context = BatchContext { is_redrive: true, ..BatchContext::default() };
+        let in_tool = target.handler_error(&batch([plain(1)]).with_context(context), &error, true);
+        assert_eq!(in_tool.kind(), FailureKind::Failed, "{error:?}");
+        #[cfg(feature = "cli")]
+        assert!(in_tool.is_unanswered() && in_run.may_have_run(), "{error:?}");
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Most of each case is a wait for a lease or a timeout, so the cases of a test run side by side.
 
+mod attempts;
 pub(crate) mod site;
 mod stalls;
 mod times;

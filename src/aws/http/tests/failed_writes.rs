@@ -117,6 +117,21 @@ async fn without_a_refusal_the_request_may_have_run() {
 
 #[seeded::test]
 async fn another_write_error_interrupts_the_request_at_once() {
-    let error = failure(LARGE, ErrorKind::TimedOut, go_away_frame(0)).await;
+    let error = failure(LARGE, ErrorKind::OutOfMemory, go_away_frame(0)).await;
     assert_matches!(error, SendError::Interrupted(_));
+}
+
+/// §what-is-an-attempt: the kernel reports its timeout only once, and a write may be the first to meet it.
+#[cfg(feature = "lambda-target")]
+#[seeded::test]
+async fn a_failed_write_does_not_hide_a_stall() {
+    let stalls = [ErrorKind::TimedOut, ErrorKind::HostUnreachable, ErrorKind::NetworkUnreachable];
+    for write_error in stalls.into_iter().chain(CLOSED) {
+        for size in [SMALL, LARGE] {
+            let error = failure(size, write_error, Vec::new()).await;
+            assert!(!error.is_unprocessed(), "{write_error}, {size}: {error:?}");
+            let is_stall = stalls.contains(&write_error);
+            assert_eq!(has_stalled(&error), is_stall, "{write_error}, {size}: {error:?}");
+        }
+    }
 }

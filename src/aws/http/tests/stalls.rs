@@ -43,7 +43,7 @@ async fn assert_is_discarded(handler: LambdaTarget, relay: &StallingRelay, case:
     assert_succeeds(&handler, batch([plain(1)])).await;
     relay.stall_next();
     let stalled = within(format!("the end of the call {case}"), handler.handle(ordinary_batch()));
-    assert_eq!(stalled.await.unwrap_err().kind(), FailureKind::Failed, "{case}");
+    assert_eq!(stalled.await.unwrap_err().kind(), FailureKind::NotTried, "{case}");
 
     let delivered = relay.drain().await;
     assert!(delivered < DATA, "{case}: {delivered} bytes of the stalled request have arrived");
