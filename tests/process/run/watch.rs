@@ -1,6 +1,6 @@
-//! A run under `cargo lambda watch` leaves a deployed reader's rows alone (§watch-leaves-deployed-rows).
+//! A run under `cargo lambda watch` or `sam local` leaves a deployed reader's rows alone (§watch-leaves-deployed-rows).
 //!
-//! These tests imitate the two signs of `watch`. tests/e2e/test_cargo_lambda_watch.py has the real program.
+//! These tests imitate the signs of both programs. tests/e2e/test_cargo_lambda_watch.py has the real `watch`.
 
 use aws_sdk_dynamodb::types::AttributeValue;
 use leasehold_testkit::function::Function;
@@ -18,14 +18,15 @@ const REFUSAL: &str = "belong to a deployed reader";
 struct Host {
     has_lambdas_variable: bool,
     has_real_deadline: bool,
+    /// The value of `AWS_SAM_LOCAL`.
+    sam_local: Option<&'static str>,
 }
 
-const LAMBDA: Host = Host { has_lambdas_variable: true, has_real_deadline: true };
-const EMULATOR: Host = Host { has_lambdas_variable: false, has_real_deadline: true };
-const WATCH: Host = Host { has_lambdas_variable: false, has_real_deadline: false };
-/// Also `watch` with the variable that lifts the refusal.
-const LAMBDA_AFTER_ITS_DEADLINE: Host =
-    Host { has_lambdas_variable: true, has_real_deadline: false };
+const LAMBDA: Host = Host { has_lambdas_variable: true, has_real_deadline: true, sam_local: None };
+const EMULATOR: Host = Host { has_lambdas_variable: false, ..LAMBDA };
+const WATCH: Host = Host { has_real_deadline: false, ..EMULATOR };
+const SAM_LOCAL: Host = Host { sam_local: Some("true"), ..LAMBDA };
+const LAMBDA_AFTER_ITS_DEADLINE: Host = Host { has_real_deadline: false, ..LAMBDA };
 
 impl Host {
     /// Runs the ready-made reader until it has caught up. Returns the outcome, and the records' sequence numbers.
@@ -42,6 +43,7 @@ impl Host {
             ("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true"),
             ("LEASEHOLD_RUN_MS", "180000"),
         ]);
+        let function = function.envs(self.sam_local.map(|value| ("AWS_SAM_LOCAL", value)));
         let invocation = if self.has_real_deadline {
             Invocation::default()
         } else {
@@ -65,17 +67,30 @@ impl Host {
         let sequence = put(&laptop.world, b"new").await;
         assert_eq!(self.reads(laptop).await, [sequence], "{self:?}");
     }
+
+    /// Asserts that a run handles no record and changes no row. Returns its error.
+    async fn assert_is_refused(self, laptop: &Laptop) -> String {
+        let rows = laptop.world.dynamo.rows(TABLE).await;
+        let (outcome, taken) = self.run(laptop).await;
+        assert_eq!(taken, [""; 0], "{self:?}: the deployed reader will never get these records");
+        assert_eq!(laptop.world.dynamo.rows(TABLE).await, rows);
+        let error = outcome.unwrap_err().message;
+        assert_has(&error, REFUSAL);
+        error
+    }
 }
 
-/// Asserts that a run under `watch` handles no record and changes no row. Returns its error.
-async fn assert_watch_is_refused(laptop: &Laptop) -> String {
-    let rows = laptop.world.dynamo.rows(TABLE).await;
-    let (outcome, taken) = WATCH.run(laptop).await;
-    assert_eq!(taken, [""; 0], "the deployed reader will never get these records");
-    assert_eq!(laptop.world.dynamo.rows(TABLE).await, rows);
-    let error = outcome.unwrap_err().message;
-    assert_has(&error, REFUSAL);
-    error
+/// Sends the request of the guide's `aws dynamodb update-item`.
+async fn follow_the_guide_for_a_deleted_reader(laptop: &Laptop) {
+    let guide = include_str!("../../../docs/guides/local.md");
+    let (_, command) = guide.split_once("aws dynamodb update-item").unwrap();
+    let option = |name| command.split_once(name).unwrap().1.split('\'').nth(1).unwrap();
+    let key: Value = serde_json::from_str(option("--key")).unwrap();
+    let key = AttributeValue::S(key["lease_key"]["S"].as_str().unwrap().to_owned());
+
+    let update = laptop.world.dynamo.client().update_item().table_name(TABLE).key("lease_key", key);
+    let update = update.update_expression(option("--update-expression"));
+    update.condition_expression(option("--condition-expression")).send().await.unwrap();
 }
 
 async fn tool(laptop: &Laptop, line: &str) -> String {
@@ -84,24 +99,54 @@ async fn tool(laptop: &Laptop, line: &str) -> String {
 }
 
 #[tokio::test]
-async fn deployed_reader_gets_the_records_that_watch_was_refused() {
+async fn deployed_reader_gets_the_records_that_a_local_run_was_refused() {
+    let play = async |host: Host| {
+        let laptop = Laptop::new(1).await;
+        LAMBDA.assert_reads_a_new_record(&laptop).await;
+        let waiting = put(&laptop.world, b"order").await;
+
+        let error = host.assert_is_refused(&laptop).await;
+        for part in
+            ["the rows \"orders\" of table leases", "run --in-memory", "restart `make local`"]
+        {
+            assert_has(&error, part);
+        }
+        let (text, _summary) = error.split_once("\nsummary: ").unwrap();
+        assert!(!text.to_lowercase().contains("namespace") && !text.contains("AWS_"), "{text}");
+
+        assert_eq!(LAMBDA.reads(&laptop).await, [waiting]);
+    };
+    tokio::join!(play(SAM_LOCAL), play(WATCH));
+}
+
+#[tokio::test]
+async fn local_run_continues_a_deleted_reader_after_the_refusals_step() {
+    let play = async |host: Host| {
+        let laptop = Laptop::new(1).await;
+        LAMBDA.assert_reads_a_new_record(&laptop).await;
+        let waiting = put(&laptop.world, b"order").await;
+        let error = host.assert_is_refused(&laptop).await;
+        assert_has(&error, "remove the attribute `consumption` from the row \"orders\"");
+
+        follow_the_guide_for_a_deleted_reader(&laptop).await;
+        assert_eq!(host.reads(&laptop).await, [waiting], "{host:?}");
+        // The step is needed only once, and the table stays open to both programs.
+        for host in [SAM_LOCAL, WATCH] {
+            host.assert_reads_a_new_record(&laptop).await;
+        }
+        assert_has(&tool(&laptop, "status").await, "consumed by a local run");
+    };
+    tokio::join!(play(SAM_LOCAL), play(WATCH));
+}
+
+/// Some templates give their deployed functions this variable, so that `sam local` can override it.
+#[tokio::test]
+async fn another_value_of_sams_variable_counts_as_deployed() {
     let laptop = Laptop::new(1).await;
-    LAMBDA.assert_reads_a_new_record(&laptop).await;
-    let waiting = put(&laptop.world, b"order").await;
-
-    let error = assert_watch_is_refused(&laptop).await;
-    for part in [
-        "the rows \"orders\" of table leases",
-        "run --in-memory",
-        "if this is `make local`'s table, restart that",
-        "AWS_LAMBDA_INITIALIZATION_TYPE=on-demand",
-    ] {
-        assert_has(&error, part);
+    for value in ["false", "", "1", "TRUE"] {
+        Host { sam_local: Some(value), ..LAMBDA }.assert_reads_a_new_record(&laptop).await;
     }
-    let (text, _summary) = error.split_once("\nsummary: ").unwrap();
-    assert!(!text.to_lowercase().contains("namespace"), "{text}");
-
-    assert_eq!(LAMBDA.reads(&laptop).await, [waiting]);
+    WATCH.assert_is_refused(&laptop).await;
 }
 
 /// A run that reported the pause would lead a developer to resume production.
@@ -110,7 +155,7 @@ async fn paused_reader_is_refused_too() {
     let laptop = Laptop::new(1).await;
     LAMBDA.assert_reads_a_new_record(&laptop).await;
     tool(&laptop, "pause").await;
-    assert_watch_is_refused(&laptop).await;
+    WATCH.assert_is_refused(&laptop).await;
 }
 
 #[tokio::test]
@@ -118,7 +163,7 @@ async fn unreadable_entry_counts_as_deployed() {
     let (laptop, all) = Laptop::with_records(&["order"]).await;
     let entry = [("consumption".to_owned(), AttributeValue::S("of a later release".into()))];
     laptop.world.dynamo.put_row(TABLE, STREAM, entry.into()).await;
-    assert_watch_is_refused(&laptop).await;
+    WATCH.assert_is_refused(&laptop).await;
     assert_eq!(LAMBDA.reads(&laptop).await, all);
 }
 
@@ -130,7 +175,7 @@ async fn one_sign_of_watch_alone_counts_as_deployed() {
         for _ in 0..2 {
             host.assert_reads_a_new_record(&laptop).await;
         }
-        assert_watch_is_refused(&laptop).await;
+        WATCH.assert_is_refused(&laptop).await;
     };
     tokio::join!(play(EMULATOR), play(LAMBDA_AFTER_ITS_DEADLINE));
 }
@@ -149,7 +194,7 @@ async fn watch_keeps_its_table_until_a_deployed_reader_uses_it() {
     WATCH.assert_reads_a_new_record(&laptop).await;
 
     LAMBDA.assert_reads_a_new_record(&laptop).await;
-    assert_watch_is_refused(&laptop).await;
+    WATCH.assert_is_refused(&laptop).await;
 }
 
 #[tokio::test]
