@@ -77,7 +77,7 @@ class Recipes(ExampleTest):
 
     def test_the_fan_out_fails_on_a_mappings_event_before_it_writes(self):
         handler = self.fan_out_with_a_follower()
-        with self.assertRaisesRegex(Failed, "^Error$"):
+        with self.assertRaisesRegex(Failed, "^LeaseholdUnavailable$"):
             handler({"Records": records([b'{"id": "p-1", "author": "ann", "text": "hello"}'])})
         self.assertEqual(self.items("timelines"), [])
 

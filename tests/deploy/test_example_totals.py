@@ -190,9 +190,9 @@ class Totals(ExampleTest):
                     self.assertEqual(failed, [index for index, entry in enumerate(row) if example in entry.refused_by])
                     self.assert_exact(example, stored, list(counted(example, row)))
 
-    def test_a_mappings_event_fails_because_its_writes_would_be_dropped(self):
+    def test_records_wait_if_their_writes_would_be_dropped(self):
         for example in COUNTS, BALANCES, GAME, "order-totals/app.py":
-            with self.subTest(example), self.assertRaisesRegex(Failed, "RuntimeError"):
+            with self.subTest(example), self.assertRaisesRegex(Failed, "^LeaseholdUnavailable$"):
                 self.python_handler(example)({"Records": []})
-        with self.assertRaisesRegex(Failed, "^Error$"):
+        with self.assertRaisesRegex(Failed, "^LeaseholdUnavailable$"):
             self.node_handler(OUTBOX)({"Records": []})

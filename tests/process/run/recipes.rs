@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use aws_sdk_dynamodb::types::AttributeValue;
 use aws_sdk_kinesis::types::PutRecordsRequestEntry;
 use axum::http::{HeaderMap, StatusCode};
+use futures_util::future::join_all;
 use leasehold_testkit::dynamo::Row;
 use leasehold_testkit::proxy::{Error, Rule};
 use serde_json::json;
@@ -53,6 +54,15 @@ impl Laptop {
         command.args([NODE, &bootstrap, &format!("index.{function}")]);
         Running::start(command)
     }
+
+    /// Starts the tool with the Python handler of an example.
+    fn start_example(&self, line: &str, example: &str) -> Running {
+        let mut command = self.tool(&format!("{line} --runtime --"));
+        command.args([PYTHON, "../bootstrap/bootstrap.py", "app.handler"]);
+        command.current_dir(format!("{ROOT}/examples/{example}"));
+        command.env("PYTHONDONTWRITEBYTECODE", "1");
+        Running::start(command)
+    }
 }
 
 /// The number `name` of the item with this id.
@@ -78,11 +88,9 @@ async fn the_recipes_read_a_thousand_players_in_bulk_and_repeat_unprocessed_keys
         reply["UnprocessedKeys"] = json!({ "game": { "Keys": [{ "id": { "S": "credit#p0" } }] } });
     }));
     laptop.set(NO_RETRIES);
-    laptop.set([("LEASEHOLD_TRANSACTION_TABLES", "game"), ("PYTHONDONTWRITEBYTECODE", "1")]);
-    let mut command = laptop.tool(&format!("{DRAIN} --runtime --batch-size 1000 --"));
-    command.args([PYTHON, "../bootstrap/bootstrap.py", "app.handler"]);
-    command.current_dir(format!("{ROOT}/examples/recipes"));
-    assert_last_line(&Running::start(command).ends(0).await[1], "1000 records handled, 0 given up");
+    laptop.set([("LEASEHOLD_TRANSACTION_TABLES", "game")]);
+    let run = laptop.start_example(&format!("{DRAIN} --batch-size 1000"), "recipes");
+    assert_last_line(&run.ends(0).await[1], "1000 records handled, 0 given up");
 
     let items = laptop.items("game").await;
     let values = ["credit#p0", "credit#p999", "best#p999"].map(|id| number_of(&items, id, "n"));
@@ -178,4 +186,32 @@ async fn the_fan_out_recipe_repeats_its_copies_but_not_its_count() {
     assert!(laptop.world.dynamo_proxy.count("Query") >= 4, "two calls read two pages each");
     assert_eq!(laptop.items("timelines").await.len(), 121);
     assert_eq!(number_of(&laptop.items("authors").await, "ann", "posts"), Some(1));
+}
+
+/// §what-is-an-attempt
+#[tokio::test]
+#[ignore = "needs Python and Node: make test-all"]
+async fn no_example_gives_a_record_up_while_transactions_are_off() {
+    let play = async |example: &str| {
+        let (mut laptop, all) = Laptop::with_records(&["{}"]).await;
+        laptop.set(NO_RETRIES);
+        let run = if example.ends_with(".mjs") {
+            laptop.start_recipe(FOLLOW, example, "handler")
+        } else {
+            laptop.start_example(FOLLOW, example)
+        };
+        let waits = || run.texts()[1].contains("LeaseholdUnavailable: transactions are off");
+        until(example, async || waits() || laptop.checkpoint().await.is_some()).await;
+        kill("TERM", run.pid());
+        let Running { mut child, output: _output } = run;
+        within("the tool's end", child.wait()).await.unwrap();
+
+        let [events, _] = laptop.start(DRAIN, "cat").ends(0).await;
+        let events = json_lines(&events);
+        let left = Vec::from_iter(events.iter().flat_map(sequences));
+        assert_eq!(left, all, "{example}: the record must wait in the stream");
+    };
+    let examples =
+        ["balances", "order-totals", "python-counts", "recipes", "fan-out.mjs", "outbox.mjs"];
+    join_all(examples.map(play)).await;
 }
