@@ -47,7 +47,7 @@ async fn many_invalid_records_are_archived_once_by_a_converting_deployment() {
     let converting = example("archive-logs");
     assert_eq!(count(&run(&site.reader_of(&converting).spawn().await).await, "given_up"), 0);
     assert_eq!(site.archived().await, Vec::from_iter(10..15));
-    site.tool(&["redrive", "--apply", "--runtime", "--", &converting]).await;
+    site.tool(&["redrive", "--apply", "--out-of-order", "--runtime", "--", &converting]).await;
     site.assert_exact().await;
     assert!(site.keys("leasehold/").await.is_empty());
 }

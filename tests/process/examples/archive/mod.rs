@@ -8,6 +8,7 @@ mod invalid;
 #[allow(dead_code, reason = "its `main` runs as the example")]
 mod program;
 mod queries;
+mod redrive;
 mod releases;
 mod site;
 

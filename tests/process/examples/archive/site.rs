@@ -30,6 +30,8 @@ pub struct Site {
     pub on_failure: String,
     /// The length of the windows, in seconds.
     pub window: u64,
+    /// The reader's and the tool's `LEASEHOLD_TRANSACTION_TABLES`.
+    pub transaction_tables: &'static str,
     /// The lines have the ids from 0 up to this number.
     records: u64,
     folder: TempDir,
@@ -68,6 +70,7 @@ impl Site {
             on_failure: moto_destinations::bucket(&bucket).await.arn,
             bucket,
             window: 900,
+            transaction_tables: "",
             records: 0,
             folder: tempfile::tempdir().unwrap(),
         }
@@ -126,6 +129,7 @@ impl Site {
             ("AWS_ENDPOINT_URL_S3", &self.s3_proxy.url()),
             ("LEASEHOLD_ON_FAILURE", &self.on_failure),
             ("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", &self.window.to_string()),
+            ("LEASEHOLD_TRANSACTION_TABLES", self.transaction_tables),
             ("LEASEHOLD_START_AT", "trim_horizon"),
             ("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true"),
             LONG_MARGIN,
@@ -162,9 +166,13 @@ impl Site {
     }
 
     pub async fn tool(&self, arguments: &[&str]) -> String {
+        self.tool_exits(arguments, 0).await
+    }
+
+    pub async fn tool_exits(&self, arguments: &[&str], code: i32) -> String {
         let mut command = child::command(env!("CARGO_BIN_EXE_leasehold"));
         command.args(arguments).env("VISUAL", EDITOR);
-        self.expect(command, terminal::agree, 0).await
+        self.expect(command, terminal::agree, code).await
     }
 
     /// Corrects and redrives the records of an exported file. That includes those which an earlier redrive has marked,
@@ -172,8 +180,18 @@ impl Site {
     pub async fn redrive(&self, file: &str, batch_size: &str) {
         let options = ["redrive", "--from", file, "--batch-size", batch_size, "--edit", "--apply"];
         self.tool(
-            &[&options[..], &["--unconfirmed", "apply", "--runtime", "--", &example("archive")]]
-                .concat(),
+            &[
+                &options[..],
+                &[
+                    "--out-of-order",
+                    "--unconfirmed",
+                    "apply",
+                    "--runtime",
+                    "--",
+                    &example("archive"),
+                ],
+            ]
+            .concat(),
         )
         .await;
     }
