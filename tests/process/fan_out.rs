@@ -77,7 +77,8 @@ async fn local_run_does_not_use_the_functions_consumer() {
     tokio::spawn(axum::serve(listener, axum::Router::new().fallback(configuration)).into_future());
     let mut command = leasehold_testkit::child::command(env!("CARGO_BIN_EXE_leasehold"));
     command.envs(world.env(STREAM, TABLE)).env("AWS_ENDPOINT_URL_LAMBDA", lambda);
-    command.args("--function reader run --no-follow --start-at trim_horizon -- true".split(' '));
+    command
+        .args("--function reader run --yes --no-follow --start-at trim_horizon -- true".split(' '));
     let output = leasehold_testkit::wait::output(command).await;
     assert!(output.status.success(), "{output:?}");
     let [polls, subscriptions] =

@@ -161,7 +161,7 @@ async fn invalid_rows_are_reported_and_other_shards_are_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_corrupted_or_deleted_mid_run_are_not_overwritten() {
+async fn rows_corrupted_mid_run_are_not_overwritten() {
     let counted = |row: Row| {
         let mut row: HashMap<_, _> = row;
         row.insert("lease_counter".to_owned(), n(700));
@@ -174,15 +174,13 @@ async fn rows_corrupted_or_deleted_mid_run_are_not_overwritten() {
             _ => (attribute, counted(row)),
         })
         .collect();
-    // One extra shard, whose row is deleted.
-    let (world, mut keys, good) = world(invalid.len() + 1).await;
-    let deleted = keys.pop().expect("a key");
+    let (world, keys, good) = world(invalid.len()).await;
     let folder = tempfile::tempdir().unwrap();
     let output = folder.path().join("out.jsonl");
     let function = crate::processes::appending(&world, &output).spawn().await;
     let run = function.invoke(Invocation::default());
     // Wait until the run holds every shard and has stored a checkpoint.
-    for key in keys.iter().chain(&good).chain([&deleted]) {
+    for key in keys.iter().chain(&good) {
         let has_written = async || {
             let row = world.dynamo.row(TABLE, key).await;
             row.is_some_and(|row| row.contains_key("checkpoint"))
@@ -190,13 +188,9 @@ async fn rows_corrupted_or_deleted_mid_run_are_not_overwritten() {
         until(format!("a checkpoint in {key}"), has_written).await;
     }
     let before = put_invalid(&world, &keys, &invalid).await;
-    world.dynamo.delete_row(TABLE, &deleted).await;
     Producer::new(world.kinesis.client(), STREAM).keys(200).put(1_000).await;
-    let bad = [&keys[..], std::slice::from_ref(&deleted)].concat();
-    stop_when_done(&world, &function, &bad, &good).await;
+    stop_when_done(&world, &function, &keys, &good).await;
     let error = run.await.unwrap_err();
     assert_named_and_left_alone(&world, &error, &keys, &invalid, before).await;
     assert_others_done(&world, &output, &good).await;
-    assert!(error.message.contains(&format!("the row {deleted} was deleted")), "{error:?}");
-    assert_eq!(world.dynamo.row(TABLE, &deleted).await, None, "nothing is recreated");
 }

@@ -241,7 +241,7 @@ async fn a_rejected_order_is_set_aside_and_redriven() {
     );
 
     let program = program();
-    let redrive = ["redrive", "--apply", "--runtime", "--", &program];
+    let redrive = ["redrive", "--apply", "--out-of-order", "--runtime", "--", &program];
     shop.failures.send(document).await;
     let printed = shop.tool(&redrive, 1).await;
     assert!(printed.contains(CAUSES), "{printed}");

@@ -19,8 +19,8 @@ async fn redrive(program: &Path, arguments: &[&str]) -> Function {
         .function(env!("CARGO_BIN_EXE_leasehold"), STREAM, TABLE)
         .envs(super::settings_in("examples/service/local.env"))
         .env("HEALTH_ADDRESS", "127.0.0.1:0")
-        .args(["redrive", "--from", file.path().to_str().unwrap(), "--apply", "--runtime", "--"])
-        .args([program.to_str().unwrap()])
+        .args(["redrive", "--from", file.path().to_str().unwrap(), "--apply", "--out-of-order"])
+        .args(["--runtime", "--", program.to_str().unwrap()])
         .args(arguments.iter().copied());
     let tool = tool.spawn().await;
 
