@@ -161,7 +161,8 @@ class Incidents(Scenario):
         self.set_the_handlers_condition("healthy")
         self.wait_until_healthy()
         self.aws.wait_for("the last record", lambda: "tea=6" in self.received()[earlier:])
-        self.assertEqual(self.received()[earlier:], [*BACKLOG, "milk=1", "tea=2", "tea=3", "coffee=4", "tea=5", "tea=6"])
+        later_prices = ["milk=1", "tea=2", "tea=3", "coffee=4", "tea=5", "tea=6"]
+        self.assertEqual(self.received()[earlier:], BACKLOG + later_prices)
 
     def assert_the_health_check_gives(self, exit_code: int) -> None:
         self.assertEqual(self.health_check(), exit_code)
