@@ -141,7 +141,7 @@ impl Claims {
                 shards.state_mut(&shard).ownership = Ownership::None;
                 match *result {
                     Ok((is_in_place, row)) => {
-                        shards.observe(&shard, at, row, &context.owner);
+                        shards.observe(&shard, at, row, context);
                         // A write that was rejected, because the owner changed or another run was first, is no denial.
                         if is_in_place {
                             self.denials.record_claim(shard, holder);

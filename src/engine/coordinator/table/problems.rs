@@ -84,8 +84,8 @@ impl ShardTable {
         state: &ShardState,
         run: &RunSettings,
     ) -> Option<Problem> {
-        // A row is not needed while its shard waits for a parent, or once the shard is excluded: its row is invalid or
-        // was deleted, or this run is done with it. That does not depend on the time, so any time can be passed.
+        // A row is not needed while its shard waits for a parent, or once the shard is excluded: its row is invalid,
+        // or this run is done with it. That does not depend on the time, so any time can be passed.
         let is_excluded = state.eligibility(Timestamp::default()).is_excluded();
         let is_relevant =
             self.readable().contains(shard) || self.lineage.dangling_parents().contains(shard);
