@@ -4,6 +4,7 @@ mod account_quota;
 mod aggregates;
 mod batching_windows;
 mod blocking_handlers;
+mod deleted_rows;
 mod dynamodb;
 mod early_exit;
 mod error_size;

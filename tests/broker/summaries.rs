@@ -9,7 +9,9 @@ use crate::support::warnings::Warnings;
 use crate::support::{STREAM, Scene, WriteFault, is_acquisition, is_release, name, stranger};
 use leasehold::lease::{Change, Claim, Edit, LeaseKey, LeaseStore};
 use leasehold::time::{Clock, Timestamp};
-use leasehold::{Batch, Cause, Error, Outcome, Position, Reason, Run, Subscription, Summary};
+use leasehold::{
+    Batch, Cause, Error, Handled, Outcome, Position, Reason, Run, Subscription, Summary,
+};
 use leasehold_testkit::wait::within;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -351,4 +353,32 @@ async fn granted_shard_is_reacquired_when_the_claim_expires() {
     assert!((claim.end..claim.end + secs(5)).contains(&reacquired), "{reacquired:?}");
     let expected: Vec<_> = (0..100).map(|n| n.to_string()).collect();
     assert!(scene.notes.of(&shard).starts_with(&expected), "{:?}", scene.notes.of(&shard));
+}
+
+/// §run-summary: the second shard has caught up, but the first still has a record.
+#[seeded::test]
+async fn run_without_time_for_a_batch_has_not_caught_up() {
+    let scene = Scene::new(2);
+    scene.put(&scene.shard(0), ["a", "b"]);
+    let notes = scene.notes.clone();
+    let handler = move |batch: Batch| {
+        let notes = notes.clone();
+        async move {
+            let needed = Duration::from_secs(40);
+            if batch.time_left().is_some_and(|left| left < needed) {
+                return Handled::NotStarted;
+            }
+            sleep(needed).await;
+            notes.note(&batch);
+            Handled::All
+        }
+    };
+    let subscription = Subscription::new(name()).start_at(Position::TrimHorizon).batch_size(1);
+    let broker = scene.broker().subscribe(subscription, handler);
+
+    let first = broker.run(scene.once()).await.unwrap();
+    assert_eq!((first.reason, scene.notes.take()), (Reason::Deadline, vec!["a".to_owned()]));
+    assert!(first.duration_ms < 45_000, "the run has left before its deadline: {first:?}");
+    let second = broker.run(scene.once()).await.unwrap();
+    assert_eq!((second.reason, scene.notes.take()), (Reason::CaughtUp, vec!["b".to_owned()]));
 }

@@ -6,6 +6,7 @@ mod clocks;
 mod command_line;
 mod credential_renewal;
 mod credentials;
+mod deleted_rows;
 mod examples;
 mod fan_out;
 mod first_use;

@@ -40,7 +40,6 @@ const REOPENED_SHARD: u64 = 300_000;
 // The lease protocol
 const CRASH_DELAY: u64 = 15_000;
 const LONGEST_CRASH_DELAY: u64 = 300_000;
-const DELETED_ROW: u64 = 900_000;
 
 // Rules
 /// §take-over-in-time: how long after its expiry a lease is taken over, with clock skew.
@@ -53,6 +52,8 @@ const READ: u64 = 200;
 const LASTING_FAILURE: u64 = 5_000;
 /// §failed-shards-rest
 const FAILED_SHARD_REST: u64 = 55_000;
+/// §read-again: a stream that has failed is opened again after this long.
+pub const STREAM_RETRY: u64 = 60_000;
 /// §scan-schedule
 const SLOW_SCAN: u64 = 30_000;
 const FREE_ROW_POLL: u64 = 300;
@@ -342,7 +343,6 @@ impl Bounds<'_> {
     /// How long after the end of a fault reading may still wait. The tick that follows comes on top.
     pub fn after_fault(self, fault: Fault) -> u64 {
         match fault {
-            Fault::RowDeleted => DELETED_ROW,
             Fault::PutBack => REOPENED_SHARD.max(self.0.settings.run_ms),
             // A shard that has failed rests, and a denied stream is retried once a minute. A lost lease waits for its call.
             _ => LEASE + FAILED_SHARD_REST.max(self.left_call()),

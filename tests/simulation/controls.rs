@@ -1,8 +1,8 @@
 //! Shows that each check can fail: a deliberate mistake around the engine must violate it. `make mutants` does the same
 //! with mistakes in the engine.
 
-use crate::history::{Findings, History};
-use crate::plan::{Control, Flaw, OnFailure, Plan, Trouble};
+use crate::history::{Findings, History, assert_holds};
+use crate::plan::{Control, Fault, Flaw, OnFailure, Plan, Trouble};
 
 /// A short history on the template's defaults.
 fn plan_with(control: Control, trouble: Trouble) -> Plan {
@@ -104,6 +104,16 @@ fn overlapping_runs_of_a_relay_are_found() {
 #[test]
 fn failed_run_without_trouble_is_found() {
     assert_violates("calm-runs-succeed", plan_with(Control::FailsEverywhere, Trouble::None));
+}
+
+#[test]
+fn pause_without_a_deleted_row_is_found() {
+    let deletion = Trouble::Faults(vec![(Fault::RowDeleted, 0)]);
+    let plan = Plan { trouble_at: 60_000, ..plan_with(Control::HidesDeletion, deletion) };
+    assert_violates("deleted-row-pauses", plan.clone());
+
+    // The same history holds if the deletion counts, and then has a pause.
+    assert!(assert_holds(Plan { control: None, ..plan }).count("pauses stream 0") > 0);
 }
 
 #[test]

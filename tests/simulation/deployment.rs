@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 
-use crate::bounds::{Bounds, CHECK, CRASH_REPORT, TICK};
+use crate::bounds::{Bounds, CHECK, CRASH_REPORT, STREAM_RETRY, TICK};
 use crate::plan::{Fault, Mode, Plan, Sharing, Trouble};
 use crate::process::Processes;
 use crate::world::{Invocation, Shared, lock};
@@ -229,6 +229,8 @@ impl<'a> Deployment<'a> {
 
         let crashes = std::mem::take(&mut lock(self.world).new_crashes);
         crashes.into_iter().for_each(|run| self.recover_from(run));
+        let pauses = std::mem::take(&mut lock(self.world).new_pauses);
+        pauses.into_iter().for_each(|stream| self.resume_by_force(stream));
         let mut world = lock(self.world);
         world.check_pace();
         world.check_runs(&self.processes.runs());
@@ -288,6 +290,13 @@ impl<'a> Deployment<'a> {
             self.kill_working_run();
         }
         self.excuse_until_tick_after(self.now + lasting_ms + self.bounds().after_fault(fault));
+    }
+
+    /// Resumes a stream that a run has paused for a deleted row, without restoring that row.
+    fn resume_by_force(&mut self, stream: usize) {
+        let after_ms = self.rng.u64(20_000..60_000);
+        lock(self.world).resume_later(stream, after_ms);
+        self.excuse_until_tick_after(self.now + after_ms + STREAM_RETRY);
     }
 
     /// A crash starts a recovery run, unless it was that of a recovery run. Otherwise the shards wait for a tick.

@@ -62,6 +62,10 @@ impl History {
             if key.strip_prefix(STREAM).is_some_and(|rest| rest.starts_with(':')) {
                 self.shard(key, row);
             }
+            // §deleted-row-pauses: nothing that the peer writes may look like a deleted row.
+            if let Some(reason) = row.get("paused") {
+                self.violation(format!("{key} is paused: {reason:?}"));
+            }
         }
     }
 

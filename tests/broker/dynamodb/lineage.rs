@@ -212,6 +212,48 @@ async fn only_finished_rows_expire_and_deleting_them_replays_nothing() {
     assert_eq!(scene.handled(), "abcdd");
 }
 
+/// §deleted-row-pauses
+#[seeded::test]
+async fn time_to_live_pauses_no_run_that_has_seen_the_row() {
+    for is_listed in [true, false] {
+        let scene = Scene::new(1);
+        let events = async {
+            scene.put("a");
+            sleep(secs(5)).await;
+            let parent = scene.shard();
+            scene.table.roll_over(&parent);
+            sleep(secs(30)).await;
+            assert!(scene.is_finished(&parent).await);
+            if !is_listed {
+                scene.table.remove(&parent);
+            }
+            scene.leases.0.delete(&key(&parent));
+            // Finished rows are scanned every 300 s.
+            sleep(secs(300)).await;
+            scene.put("b");
+        };
+        scene.run_during(360, events).await;
+        assert_eq!((&*scene.handled(), scene.is_paused().await), ("ab", false));
+    }
+}
+
+/// §deleted-row-pauses: the new stream's shards have no rows.
+#[seeded::test]
+async fn stream_that_is_replaced_during_a_run_is_not_paused() {
+    let scene = Scene::new(1);
+    let events = async {
+        sleep(secs(5)).await;
+        scene.put("a");
+        scene.table.disable();
+        scene.service.enable("orders", 1).put(json!({ "id": { "S": "new" } }));
+    };
+    let error = tokio::join!(scene.run(orders(), Run::lasting(secs(120))), events).0.unwrap_err();
+    assert!(error.to_string().contains("was replaced by"), "{error}");
+    scene.table.remove_stream();
+    scene.run(orders(), until_caught_up()).await.unwrap_err();
+    assert_eq!((&*scene.handled(), scene.is_paused().await), ("a", false));
+}
+
 #[seeded::test]
 async fn a_run_starts_as_quickly_on_an_old_table() {
     let scene = Scene::new(1);

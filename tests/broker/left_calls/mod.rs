@@ -1,5 +1,6 @@
 //! The wait for a function's call that an ended lease has left behind (§calls-never-overlap).
 
+mod head_start;
 #[cfg(feature = "lambda-target")]
 mod kept_requests;
 #[cfg(feature = "lambda-target")]

@@ -5,7 +5,7 @@
 //! | `reopening` | Streams that are paused or fail while others continue |
 //! | `handlers` | Handlers that return `NotStarted` |
 //! | `expired` | Records that fail until they are past the retention |
-//! | `rows` | Rows that an operator deletes, recreates or reopens |
+//! | `rows` | Rows that fail, or that an operator reopens |
 //! | `month` | A service under random faults (`FULL_SIZE=1 DAYS=30` for a month) |
 //! | `relay` | Two streams in a relay |
 //! | `instances` | Helper: a service's instances |
@@ -19,7 +19,7 @@ mod month;
 mod relay;
 mod reopening;
 mod rows;
-mod streams;
+pub mod streams;
 mod troubles;
 
 use std::time::Duration;

@@ -15,7 +15,9 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use leasehold_testkit::seed;
 
 use super::instances::Service;
-use super::troubles::{ALL, Producer, RETENTION, SAMPLED_FAULT, Trouble, deal};
+use super::troubles::{
+    ALL, Producer, RETENTION, SAMPLED_FAULT, Trouble, deal, resume_after_deletions,
+};
 use super::{MINUTE, secs};
 
 /// The longest latency of a record without faults: one poll interval, plus slack.
@@ -212,6 +214,9 @@ async fn long_lived_service_recovers_from_random_faults() {
             applied.lock().unwrap().clear();
         }
     });
+    let table = month.service.scene.table.clone();
+    let operator =
+        tokio::spawn(resume_after_deletions(table, month.producer.has_deleted_row.clone()));
     if days == 0.0 {
         month.each_trouble().await;
     }
@@ -233,6 +238,7 @@ async fn long_lived_service_recovers_from_random_faults() {
     sleep(20 * MINUTE).await;
     month.producer.put().await;
     month.all_handled(SOON, &[]).await;
+    assert!(!operator.is_finished(), "the operator has found a false pause");
     for index in 0..month.service.count() {
         let ended = month.service.stop(index).await;
         ended.expect("the instance is running").expect("past faults do not fail the run");

@@ -1,4 +1,4 @@
-//! Rows that an operator deletes, recreates or reopens while a service runs.
+//! Rows that an operator reopens while a service runs, and rows that fail.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,37 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::streams::{noted, stopped};
 use super::{MINUTE, secs};
 use crate::support::warnings::Warnings;
-use crate::support::{Scene, name};
-
-/// A deletion is taken as deliberate for the length of a scheduled run, or until the row is
-/// recreated.
-#[seeded::test]
-async fn deleted_row_is_skipped_for_15_minutes_or_until_recreated() {
-    let scene = Scene::new(2);
-    let [deleted, recreated] = [scene.shard(0), scene.shard(1)];
-    scene.put(&deleted, [1]);
-    scene.put(&recreated, [2, 3]);
-    let broker = scene.noting(Position::TrimHorizon);
-    let (run, stop) = stopped(Run::until_stopped());
-    let operator = async {
-        sleep(secs(20)).await;
-        assert_eq!(noted(&scene.notes), ["1", "2", "3"]);
-        scene.table.delete(&deleted);
-        scene.table.delete(&recreated);
-        sleep(3 * MINUTE).await;
-        assert_eq!(noted(&scene.notes), [""; 0]);
-        // The checkpoint is at the shard's first record.
-        scene.table.import(&recreated, "2").await;
-        sleep(secs(32)).await;
-        assert_eq!(noted(&scene.notes), ["3"]);
-        sleep(11 * MINUTE).await;
-        assert_eq!(noted(&scene.notes), [""; 0]);
-        sleep(2 * MINUTE).await;
-        assert_eq!(noted(&scene.notes), ["1"]);
-        stop.cancel();
-    };
-    tokio::join!(broker.run(run), operator).0.unwrap();
-}
+use crate::support::{Scene, WriteFault, name};
 
 /// A service has no next run that would retry.
 #[seeded::test]
@@ -148,7 +118,7 @@ async fn old_failure_expires_once_another_owner_reads_the_shard() {
         let (run, stop) = stopped(Run::until_stopped());
         let operator = async {
             sleep(secs(20)).await;
-            scene.table.delete(&scene.shard(0));
+            scene.table.fail(|_, _| WriteFault::Reject);
             sleep(secs(20)).await;
             for _ in 0..minutes * 20 {
                 scene.table.hold_as_stranger(&scene.shard(0)).await;
@@ -195,7 +165,14 @@ async fn only_a_service_warns_of_a_lease_that_fails() {
         let (run, stop) = stopped(run);
         let operator = async {
             sleep(secs(20)).await;
-            scene.table.delete(&scene.shard(0));
+            let rejected = scene.shard(0);
+            scene.table.fail(move |key, _| {
+                if key.as_str().ends_with(&rejected) {
+                    WriteFault::Reject
+                } else {
+                    WriteFault::Pass
+                }
+            });
             sleep(MINUTE).await;
             stop.cancel();
         };

@@ -1,7 +1,8 @@
 //! The faults that are injected into a service.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold::SequenceNumber;
@@ -12,7 +13,8 @@ use tokio::time::{Instant, sleep};
 use super::instances::Service;
 use super::streams::OTHER;
 use super::{MINUTE, secs};
-use crate::support::STREAM;
+use crate::deleted_rows::{edit_pause, pause_in, pause_of_run};
+use crate::support::{STREAM, Table};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -71,6 +73,21 @@ pub fn deal(rounds: usize, round: usize) -> Vec<Trouble> {
     dealt
 }
 
+/// Plays the operator who resumes the stream whenever a run has paused it, without restoring the row. No run may do so
+/// unless the producer `has_deleted_row` (§deleted-row-pauses).
+pub async fn resume_after_deletions(table: Table, has_deleted_row: Arc<AtomicBool>) {
+    loop {
+        sleep(secs(10)).await;
+        if pause_in(&table).await == pause_of_run() {
+            assert!(has_deleted_row.load(Ordering::SeqCst), "a run has paused the stream");
+            // All instances notice the pause meanwhile.
+            sleep(secs(20)).await;
+            // If the table is down, the next round repeats this.
+            let _ = edit_pause(&table, Edit::Remove).await;
+        }
+    }
+}
+
 /// A record that was put into a shard.
 struct Put {
     at: Instant,
@@ -86,12 +103,14 @@ pub struct Producer {
     recent: BTreeMap<String, VecDeque<Put>>,
     /// Shards that were closed, and when.
     closed: Vec<(Instant, String)>,
+    /// Whether a row was deleted, so that a run may pause the stream.
+    pub has_deleted_row: Arc<AtomicBool>,
 }
 
 impl Producer {
     pub fn new(service: &Service) -> Self {
         let (recent, closed) = (BTreeMap::new(), Vec::new());
-        Self { service: service.clone(), next: 0, recent, closed }
+        Self { service: service.clone(), next: 0, recent, closed, has_deleted_row: Arc::default() }
     }
 
     /// Puts a record into each open shard.
@@ -168,6 +187,7 @@ impl Producer {
             Trouble::RowDeleted => {
                 if self.last_again(&shard).await.is_some() {
                     self.service.scene.table.delete(&shard);
+                    self.has_deleted_row.store(true, Ordering::SeqCst);
                 }
             }
             Trouble::SetBack => self.set_back(&shard).await,
@@ -246,8 +266,8 @@ impl Trouble {
         match self {
             // The stream is retried once a minute.
             Self::Forbidden => secs(75),
-            // The former owner skips the shard for the length of a scheduled run.
-            Self::RowDeleted => 16 * MINUTE,
+            // An operator resumes the stream, and the instance that has paused it reopens it after a minute.
+            Self::RowDeleted => 2 * MINUTE,
             Self::PutBack => secs(310),
             _ => secs(30),
         }

@@ -1,9 +1,10 @@
 //! An operator's edits, which ignore the lease protocol.
 
-use leasehold::lease::{Attributes, Change, Checkpoint, Edit, Row, Value};
+use leasehold::lease::{Attributes, Change, Checkpoint, Edit, LeaseKey, Row, Value};
 
 use super::World;
 use super::table::LANES;
+use crate::plan::Control;
 
 /// The edits of one shard's row.
 #[derive(Default)]
@@ -164,7 +165,25 @@ impl World {
         let state = &mut self.shards[shard];
         state.is_named = false;
         state.edits.was_moved = true;
-        state.edits.was_deleted = true;
+        state.edits.was_deleted = !self.plan.has(Control::HidesDeletion);
+    }
+
+    /// `deleted-row-pauses`: a run tries to pause a stream only if one of its rows was deleted.
+    pub(super) fn check_pause(&mut self, run: usize, key: &LeaseKey) {
+        let stream = usize::from(*key != self.stream_key(0));
+        self.log(format!("run {run} pauses stream {stream}"));
+        if !self.shards.iter().any(|state| state.stream == stream && state.edits.was_deleted) {
+            self.violated("deleted-row-pauses", format!("run {run}, {key}"));
+        }
+        self.new_pauses.insert(stream);
+    }
+
+    /// Ends a stream's pause so many milliseconds from now.
+    pub fn resume_later(&mut self, stream: usize, after_ms: u64) {
+        self.later(after_ms, move |world| {
+            world.pause(stream, false);
+            world.faults.resumed_at = Some(world.now);
+        });
     }
 
     /// Removes the owner of a random row, without changing the counter. Like the tool, it keeps the expiry.

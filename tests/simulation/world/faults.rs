@@ -46,7 +46,10 @@ impl World {
         let mut open = self.open_shards();
         self.rng.shuffle(&mut open);
         match fault {
-            Fault::Paused => self.pause(stream, true),
+            Fault::Paused => {
+                self.pause(stream, true);
+                self.resume_later(stream, lasting_ms);
+            }
             Fault::TableDown => self.faults.is_table_down = true,
             Fault::Forbidden => self.faults.source_errors[stream] = Some(SourceErrorKind::Stream),
             Fault::SourceDown => {
@@ -68,10 +71,6 @@ impl World {
         }
 
         self.later(lasting_ms, move |world| match fault {
-            Fault::Paused => {
-                world.pause(stream, false);
-                world.faults.resumed_at = Some(world.now);
-            }
             Fault::TableDown => world.faults.is_table_down = false,
             Fault::Forbidden | Fault::SourceDown => world.faults.source_errors[stream] = None,
             Fault::Failing => world.faults.fails_calls = false,

@@ -177,6 +177,8 @@ pub struct World {
     pub runs: Vec<Run>,
     /// The runs that have crashed since the schedule last looked.
     pub new_crashes: Vec<usize>,
+    /// The streams that runs have paused since then.
+    pub new_pauses: BTreeSet<usize>,
     calm: Option<Calm>,
     pub faults: Faults,
     /// Whether the plan's trouble is over.
@@ -231,6 +233,7 @@ impl World {
             scheduled: 0,
             runs: Vec::new(),
             new_crashes: Vec::new(),
+            new_pauses: BTreeSet::new(),
             calm: None,
             faults: Faults::default(),
             is_mended: false,
