@@ -35,7 +35,8 @@ impl Stored for ReleasePlan {
     }
 }
 
-/// Another run's request for an owner's shard (§claims-never-force).
+/// Another run's request for an owner's shard.
+// §claims-never-force
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The claimant.

@@ -13,8 +13,9 @@ use crate::time::Timestamp;
 pub enum Condition {
     /// Unconditional.
     Always,
-    /// `owner` can acquire the row at `now`, because it is unowned, already its own, or expired (§taken-when-free), and
+    /// `owner` can acquire the row at `now`, because it is unowned, already its own, or expired, and
     /// the counter is as last read.
+    // §taken-when-free
     Free {
         /// The acquiring owner.
         owner: OwnerId,

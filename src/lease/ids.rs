@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::record::{NotASequenceNumber, SequenceNumber};
 use crate::util::random;
 
-/// Identifies a lease's owner. Each run of a broker has its own id; it never stands for a host, a function or a process
-/// (§owner-per-run).
+/// Identifies a lease's owner. Each run of a broker has its own id; it never stands for a host, a function or a process.
+// §owner-per-run
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OwnerId(Arc<str>);
 

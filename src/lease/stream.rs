@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::value::{Stored, Value, map, member};
 use crate::time::Timestamp;
 
-/// An operator has paused the stream (§pause).
+/// An operator has paused the stream.
+// §pause
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Paused;
 

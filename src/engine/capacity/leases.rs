@@ -69,9 +69,9 @@ impl LeaseCount {
             needed_mb,
             held,
             left,
-            "this run holds as many leases as it can renew with {memory_mb} MB, and leaves {left} shards \
-             to other runs; raise MemorySize to {needed_mb} MB to read more in one run, or set \
-             LEASEHOLD_MAX_SHARDS to spread them on purpose"
+            "this run holds as many leases as it can renew with {memory_mb} MB, and leaves {left} shards to other \
+             runs. To read more in one run, raise MemorySize to {needed_mb} MB. To spread them on purpose, set \
+             LEASEHOLD_MAX_SHARDS"
         );
     }
 }

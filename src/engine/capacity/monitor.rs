@@ -101,8 +101,9 @@ fn warn(memory_mb: u32, bottleneck: Bottleneck) {
             event = "memory_limit",
             memory_mb,
             needed_mb,
-            "memory is the limit: shards are waiting for room for their next record or reply; check for stalled \
-             handlers and blocked commits with `leasehold status`, or raise MemorySize from {memory_mb} to {needed_mb} MB"
+            "memory is the limit: shards are waiting for room for their next record or reply. Check for stalled \
+             handlers and blocked commits with `leasehold status`, or raise MemorySize from {memory_mb} to \
+             {needed_mb} MB"
         ),
     }
 }

@@ -133,8 +133,8 @@ impl StreamCalls {
         let Self { stream, profile, key, .. } = self;
         let text = |what: String, service: &str| {
             format!(
-                "the run ended before {what} was answered: check that {service} can be reached from here \
-                 (from a VPC: through a NAT gateway or an endpoint), or give the run more time"
+                "the run ended before {what} was answered. Check that {service} can be reached from here, or give \
+                 the run more time. A VPC needs a NAT gateway or an endpoint"
             )
         };
 

@@ -59,8 +59,8 @@ impl ReadFailures {
             return;
         }
         let text = format!(
-            "{} cannot be read: other shards have filled the read-ahead buffer; check for stalled \
-             handlers, or raise the memory (MemorySize, LEASEHOLD_MEMORY_MB or Broker::read_ahead)",
+            "{} cannot be read: other shards have filled the read-ahead buffer. Check for stalled handlers, or raise \
+             the memory (MemorySize, LEASEHOLD_MEMORY_MB or Broker::read_ahead)",
             self.shard
         );
         self.tracker.record(Problem::new(Cause::NoMemory, text));

@@ -255,9 +255,9 @@ fn by_reasons(call: &Call<'_>, writes: &Writes, reasons: &[CancellationReason]) 
                  cancelled {call} ({code})"
             ),
             CancelReason::Conflict if index < own => format!(
-                "other writers hold the item of {action}; write it less often with a batching window, or split it \
-                 into a row per shard (see \"Items that shards share\" in docs/exactly-once.md); they cancelled \
-                 {call} ({code})"
+                "other writers hold the item of {action}. Write it less often with a batching window, or split it \
+                 into a row per shard (see \"Items that shards share\" in docs/exactly-once.md). Those writers \
+                 cancelled {call} ({code})"
             ),
             CancelReason::Throttled => format!(
                 "{action} was throttled: raise the capacity of {}; that cancelled {call} ({code}: {message})",

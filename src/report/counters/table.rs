@@ -32,11 +32,13 @@ macro_rules! counted {
             lease_reads [];
             /// Calls that the stream, the lease table or a transaction's table throttled.
             throttled [] "Throttles" "Count";
-            /// Gaps in which records expired from the stream before they were read (§gap-is-counted).
+            /// Gaps in which records expired from the stream before they were read.
+            // §gap-is-counted
             gaps [] "Gaps" "Count";
             /// `GetRecords` replies that contradict themselves or the shard listing: no next iterator for an open
             /// shard, an iterator that moves backwards, or records out of order. Their records are delivered, and
-            /// reading continues after them (§distrust-one-reply).
+            /// reading continues after them.
+            // §distrust-one-reply
             malformed_replies [] "MalformedReplies" "Count";
             /// User records of KPL aggregates whose keys belong to another shard, for example after a reshard. They are
             /// still delivered.

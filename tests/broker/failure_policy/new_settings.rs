@@ -233,7 +233,7 @@ async fn crash_loops_advice_holds_with_and_without_a_limit() {
         let key = LeaseKey::shard(None, STREAM, &reader.scene.shard(0));
         let blocked = format!("{:?}", reader.table.row(&key).await.unwrap()["blocked"]);
         let advice =
-            "fix the crash; with LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS and LEASEHOLD_ON_FAILURE";
+            "fix the crash. With LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS and LEASEHOLD_ON_FAILURE";
         assert!(blocked.contains(advice), "{blocked}");
     }
 }
