@@ -156,8 +156,10 @@ fn rejected(
 /// `cause` names the key. It comes early, because a row drops the later part of a long message.
 fn unusable_key(writes: &Writes, cause: &str) -> Transacted {
     let tables = tables_of(writes);
-    let grant =
-        format!("check that it is enabled, and give the role kms:Decrypt on the keys of {tables}");
+    let grant = format!(
+        "check that it is enabled, and give the role kms:Decrypt on the keys of {tables} (KmsKeyArn grants that to a \
+         stack's role)"
+    );
     let remedy = remedy_for_denial(cause, grant);
     let text = format!("a transaction cannot use a table's key ({cause}): {remedy}");
     let mut cancellation = cancellation(CancelReason::Unusable, text);

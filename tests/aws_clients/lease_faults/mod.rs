@@ -440,7 +440,7 @@ async fn unusable_table_error_names_the_remedy() {
         (
             "ResourceNotFoundException",
             "Requested resource not found",
-            "table leases does not exist in eu-west-1: check LEASEHOLD_TABLE and the region; do not \
+            "table leases does not exist in eu-west-1: check LEASEHOLD_TABLE and the region. Do not \
              just create a lost table again",
         ),
         (
