@@ -402,15 +402,51 @@ async fn finished_parent_stays_finished_across_the_scans_of_finished_rows() {
     assert_eq!(scene.table.row(&parent).await, Row::default());
 }
 
+/// The waiting run has seen neither the parent's end nor its children.
+#[seeded::test]
+async fn parent_that_has_finished_unseen_pauses_nothing() {
+    let (scene, parent) = scene_with_record();
+    let broker = scene.noting(Position::TrimHorizon);
+    let (owner, stop) = stopped(Run::until_stopped().relay(secs(60)));
+    let (standby, stop_standby) = stopped(Run::until_stopped().relay(secs(60)));
+    let standby = async {
+        sleep(secs(1)).await;
+        broker.run(standby).await
+    };
+    let operator = async {
+        // The standby has just read the row, and next does so when the lease would expire.
+        sleep(secs(20)).await;
+        let [left, _] = scene.stream.split(&parent);
+        sleep(secs(5)).await;
+        assert_eq!(scene.table.checkpoint(&parent).await.as_deref(), Some("SHARD_END"));
+        scene.table.delete(&parent);
+        sleep(secs(15)).await;
+        scene.put(&left, ["b"]);
+        sleep(secs(5)).await;
+        stop_standby.cancel();
+        stop.cancel();
+    };
+    let warnings = Warnings::listen();
+    let (owner, standby, ()) = tokio::join!(broker.run(owner), standby, operator);
+
+    assert_eq!((owner.unwrap().records, standby.unwrap().records), (2, 0));
+    assert_eq!(pause_in(&scene.table).await, None);
+    assert!(
+        warnings.text().contains("shard_presumed_finished"),
+        "the standby saw the row finished"
+    );
+}
+
 /// The other stream keeps the run alive, so it sees the pause end with the stream's row.
 #[seeded::test]
 async fn wipe_after_a_completed_pause_starts_afresh() {
     // With the second fault, the run repeats its release after the wipe.
     for release in [WriteFault::Pass, WriteFault::LoseReply(secs(1))] {
         let (scene, shard) = scene_with_record();
-        scene.table.fail(move |key, change| {
-            let is_ours = key.as_str().starts_with(STREAM);
-            if is_ours && is_release(change) { release } else { WriteFault::Pass }
+        let is_first = AtomicBool::new(true);
+        scene.table.fail(move |_, change| {
+            let is_hit = is_release(change) && is_first.swap(false, Ordering::SeqCst);
+            if is_hit { release } else { WriteFault::Pass }
         });
         let broker = Streams::new(&scene, 1).noting(&scene);
         let wipe = async {

@@ -35,6 +35,12 @@ impl Discovery {
         self.has_listed
     }
 
+    /// Makes a listing due now. [`Self::has_listed`] is false until one returns.
+    pub(super) fn list_again(&mut self) {
+        self.has_listed = false;
+        self.schedule.make_due(Instant::now());
+    }
+
     /// Starts a listing if one is due; at most one runs at a time. Returns when the next is due, or `None` while one is
     /// in progress, whose result `next` delivers. `rng` adds jitter, so that runs do not list at the same moment.
     pub(super) fn list_if_due(

@@ -40,6 +40,11 @@ impl ListingSchedule {
         self.sent_at
     }
 
+    /// Brings the next periodic listing forward to `now`.
+    pub(crate) fn make_due(&mut self, now: Instant) {
+        self.periodic_at = now;
+    }
+
     /// When the next listing is due, given the shards that are `unresolved` now.
     pub(crate) fn due_at(&self, unresolved: &BTreeSet<Arc<str>>) -> Instant {
         if self.has_new(unresolved) {

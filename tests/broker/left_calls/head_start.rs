@@ -64,8 +64,10 @@ async fn run_that_would_not_wait_gives_no_head_start() {
 
 #[seeded::test]
 async fn scheduled_runs_stay_during_a_head_start() {
-    let tick = || Run::lasting(secs(120));
-    for run in [tick().relay(secs(60)), tick().recover(true), tick().stop_when_caught_up(true)] {
+    let kinds: [fn(Run) -> Run; 3] =
+        [|run| run.relay(secs(60)), |run| run.recover(true), |run| run.stop_when_caught_up(true)];
+    for kind in kinds {
+        let run = kind(Run::lasting(secs(120)));
         let target = Target::new();
         let expiry = target.crash().await;
         let broker = target.broker();
