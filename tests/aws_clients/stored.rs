@@ -193,7 +193,7 @@ async fn stored_rows_of_each_version_open_whole() {
         [&shards[..], &streams[..], &[table_shard]].concat()
     });
     let table = Table::new().await;
-    for version in (1..=13).chain(15..=17).map(|number| format!("v{number}")) {
+    for version in (1..=13).chain(15..=18).map(|number| format!("v{number}")) {
         for (name, item) in items(&format!("{version}/rows.json")) {
             let stored_key = table.put(item).await;
             if OTHER_ROWS.iter().any(|part| stored_key.contains(part)) {
