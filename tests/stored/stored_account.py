@@ -29,8 +29,10 @@ def with_one_key(payloads: Iterable[str]) -> list[Record]:
 class StoredAccount(Account):
     """Has the rows of a situation as they were stored, so that any lease has expired."""
 
-    def __init__(self, test: unittest.TestCase, version: str, situation: str, records: list[Record]) -> None:
-        super().__init__(test)
+    def __init__(
+        self, test: unittest.TestCase, version: str, situation: str, records: list[Record], shards: int = 1
+    ) -> None:
+        super().__init__(test, shards)
         stream = kinesis_backends[ACCOUNT][REGION].streams["orders"]
         stream.creation_datetime = datetime.fromisoformat(f"{CREATED_AT}+00:00")
         for key, data in records:

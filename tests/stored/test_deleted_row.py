@@ -1,5 +1,6 @@
 """A run of 0.5.0 had handled a, b and c when its shard's row was deleted, and paused the stream."""
 
+import json
 import unittest
 
 from local_aws import Run
@@ -31,3 +32,15 @@ class DeletedRow(unittest.TestCase):
         self.tool(0, "reset", "--shard=0", "--after=3", "--apply", "--yes")
         self.tool(0, "resume")
         self.assertEqual(self.run_function().handled, ["d"])
+
+    def test_an_interrupted_reset_keeps_the_pause_and_its_reason(self) -> None:
+        self.account = StoredAccount(self, "v18", "reset after a deleted row", with_one_key("abcd"), shards=2)
+        self.assertEqual(self.run_function().result["reason"], "paused")
+        status = json.loads(self.account.run_tool("status", "--json").stdout)
+        self.assertTrue(status["editing"])
+        self.assertTrue(status["row_deleted"])
+        self.tool(5, "resume")
+
+        self.tool(0, "reset", "--to=trim_horizon", "--apply", "--yes")
+        self.tool(0, "resume")
+        self.assertEqual(self.run_function().handled, list("abcd"))
