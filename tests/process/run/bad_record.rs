@@ -135,7 +135,7 @@ async fn an_invalid_record_is_given_up_without_a_retry_limit_or_a_restart() {
     assert_last_line(&texts[1], "2 records handled, 1 given up");
     assert_eq!(texts.concat().matches("loaded").count(), 1, "{texts:?}");
 
-    start("redrive --from failed --apply --keep-going --kept kept").ends(1).await;
+    start("redrive --from failed --apply --out-of-order --keep-going --kept kept").ends(1).await;
     for file in ["failed", "kept"] {
         let documents = json_lines(&laptop.read(file));
         assert_eq!(documents.len(), 1, "{file}");
@@ -144,7 +144,7 @@ async fn an_invalid_record_is_given_up_without_a_retry_limit_or_a_restart() {
 }
 
 #[tokio::test]
-async fn a_dry_redrive_groups_the_errors_and_says_how_to_give_a_rust_handler() {
+async fn a_dry_redrive_groups_the_errors_and_says_how_to_give_a_handler() {
     let (laptop, _) = Laptop::with_records(&ORDERS).await;
     let give_up = format!("{DRAIN} --batch-size 1 --retries 0 --on-failure failed");
     laptop.start(&give_up, &format!("{HANDLER} && exit 7; exit 9")).ends(0).await;
@@ -162,6 +162,6 @@ async fn a_dry_redrive_groups_the_errors_and_says_how_to_give_a_rust_handler() {
     let report = json_lines(&redrive("--json").ends(0).await[0]);
     assert_has(report[0]["batches"][1]["error"].as_str().unwrap(), error);
 
-    assert_has(&notes, "--runtime -- cargo run");
-    assert_last_line(&redrive("--apply").ends(2).await[1], "--runtime -- cargo run");
+    assert_has(&notes, "--apply needs --handler or -- PROGRAM");
+    assert_last_line(&redrive("--apply").ends(2).await[1], "or -- PROGRAM");
 }

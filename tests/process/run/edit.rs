@@ -11,7 +11,8 @@ use tokio::io::AsyncWriteExt;
 use super::terminal::on_terminal;
 use super::*;
 
-const EDIT: &str = "redrive --from failed --edit --apply";
+/// The run that gave the records up has gone past them, and the order is of no concern here.
+const EDIT: &str = "redrive --from failed --edit --apply --out-of-order";
 const HANDLER: &str = "cat >> events";
 
 /// An order of several lines.
@@ -103,7 +104,8 @@ echo the editor has saved
 async fn without_apply_the_edits_are_only_saved_for_the_suggested_command() {
     let mut laptop = Laptop::with_failed(&["typo", "junk"]).await;
     laptop.edit_with_sed("s/typo/fixed/; /junk/d");
-    let [plan, _] = laptop.start("redrive --from failed --edit --yes", HANDLER).ends(0).await;
+    let [plan, _] =
+        laptop.start("redrive --from failed --edit --yes --out-of-order", HANDLER).ends(0).await;
     assert_has(&plan, "an edit has dropped them");
     assert!(laptop.delivered().is_empty());
 
@@ -207,7 +209,7 @@ async fn only_the_image_of_a_tables_change_differs_after_its_edit() {
     laptop.env = laptop.world.env(&table.stream_arn(), TABLE);
     laptop.env.push(("AWS_ENDPOINT_URL_DYNAMODB_STREAMS".into(), server.url().to_string()));
     laptop.give_up().await;
-    laptop.start("redrive --from failed --apply", HANDLER).ends(0).await;
+    laptop.start("redrive --from failed --apply --out-of-order", HANDLER).ends(0).await;
     let unedited = Value::from(laptop.delivered_entries()).to_string();
     let expected: Value =
         serde_json::from_str(&unedited.replace(r#""S":"two""#, r#""N":"2""#)).unwrap();
@@ -222,7 +224,10 @@ async fn only_the_image_of_a_tables_change_differs_after_its_edit() {
     for from in ["failed --yes", "bare --include-mapping --yes"] {
         std::fs::remove_file(laptop.path("events")).unwrap();
         laptop.delete_marks().await;
-        laptop.start(&format!("redrive --from {from} --edit --apply"), HANDLER).ends(0).await;
+        laptop
+            .start(&format!("redrive --from {from} --edit --apply --out-of-order"), HANDLER)
+            .ends(0)
+            .await;
         assert_eq!(Value::from(laptop.delivered_entries()), expected, "{from}");
     }
 
@@ -231,7 +236,7 @@ async fn only_the_image_of_a_tables_change_differs_after_its_edit() {
     for from in ["failed", "bare --include-mapping --yes"] {
         std::fs::remove_file(laptop.path("events")).unwrap();
         laptop.delete_marks().await;
-        let line = format!("redrive --from {from} --apply --batch-size 1");
+        let line = format!("redrive --from {from} --apply --out-of-order --batch-size 1");
         let [_, error] = laptop.start(&line, &handler).ends(1).await;
         std::fs::remove_file(laptop.path("called")).unwrap();
         laptop.paste(&error).ends(0).await;

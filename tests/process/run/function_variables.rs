@@ -1,5 +1,5 @@
-//! A repair with a local copy of a Rust handler, in a shell that lacks the function's variables
-//! (§repair-has-handlers-variables).
+//! A repair with a local copy of a Rust handler, which gets the shell's variables and not the function's
+//! (§risks-need-consent).
 
 use aws_sdk_dynamodb::types::AttributeValue;
 use leasehold_testkit::moto::Moto;
@@ -35,7 +35,7 @@ fn ledgers(laptop: &Laptop) -> [String; 2] {
 
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
-async fn redrive_keeps_its_message_until_the_shell_has_the_variables() {
+async fn redrive_keeps_its_message_until_the_operator_agrees() {
     ledger::serve_if_program().await;
     let (mut laptop, _) = Laptop::with_records(&["tea"]).await;
     let queue = queue("function-variables").await;
@@ -45,21 +45,21 @@ async fn redrive_keeps_its_message_until_the_shell_has_the_variables() {
         ledger::function(&laptop).envs([("REJECT", "1"), ("LEASEHOLD_ON_FAILURE", &queue.arn)]);
     let summary = rejecting.spawn().await.invoke(Invocation::default()).await.unwrap();
     assert_eq!(summary["given_up"], 1, "{summary}");
-    let redrive = "--function reader redrive --apply";
+    let redrive = "--function reader redrive --apply --out-of-order";
 
-    laptop.set([("API_TOKEN", "test-secret")]);
+    // Equal values prove nothing, because a variable that only the shell has can redirect the writes too.
+    laptop.set(HANDLERS_VARIABLES);
     let refused = leasehold_testkit::wait::output(ledger::command(&laptop, redrive)).await;
     let printed = String::from_utf8([refused.stdout, refused.stderr].concat()).unwrap();
     assert_eq!(ledgers(&laptop), ["", ""], "{printed}");
     assert_eq!(refused.status.code(), Some(5), "{printed}");
-    assert_has(&printed, "in this shell API_TOKEN has another value, LEDGER is not set;");
-    for value in [REAL_LEDGER, SECRET, "test-secret"] {
+    assert_has(&printed, WARNING);
+    assert_has(&printed, "leave out --runtime");
+    for value in [REAL_LEDGER, SECRET] {
         assert!(!printed.contains(value), "{printed}");
     }
 
-    laptop.set(HANDLERS_VARIABLES);
-    let [_, printed] = Running::start(ledger::command(&laptop, redrive)).ends(0).await;
-    assert!(!printed.contains(WARNING), "{printed}");
+    Running::start(ledger::command(&laptop, &format!("{redrive} --yes"))).ends(0).await;
     assert_eq!(ledgers(&laptop), ["tea\n", ""]);
     assert_eq!(queue.bodies().await, [""; 0]);
 }
@@ -92,12 +92,12 @@ async fn accepted_redrive_does_not_copy_the_variables() {
 }
 
 #[tokio::test]
-async fn trial_script_and_ready_made_reader_do_not_ask() {
+async fn trial_script_and_ready_made_reader_give_no_such_warning() {
     ledger::serve_if_program().await;
     let mut laptop = with_failed_batch().await;
     deploy_own_handler(&mut laptop, json!({})).await;
 
-    let trial = ledger::command(&laptop, "--function reader run --in-memory --no-follow");
+    let trial = ledger::command(&laptop, "--function reader run --in-memory --no-follow --yes");
     let [_, printed] = Running::start(trial).ends(0).await;
     assert!(!printed.contains(WARNING), "{printed}");
     assert_eq!(ledgers(&laptop), ["", "tea\n"]);
@@ -116,7 +116,7 @@ async fn trial_script_and_ready_made_reader_do_not_ask() {
 }
 
 #[tokio::test]
-async fn backfill_changes_nothing_until_the_shell_has_the_variables() {
+async fn backfill_changes_nothing_until_the_operator_agrees() {
     ledger::serve_if_program().await;
     let mut laptop = Laptop::on_table().await;
     let item = [("id".to_owned(), AttributeValue::S("tea".into()))].into();
@@ -131,7 +131,7 @@ async fn backfill_changes_nothing_until_the_shell_has_the_variables() {
     let printed = String::from_utf8(refused.stderr).unwrap();
     assert_eq!(ledgers(&laptop), ["", ""], "{printed}");
     assert_eq!(refused.status.code(), Some(5), "{printed}");
-    assert_has(&printed, "in this shell API_TOKEN is not set, LEDGER is not set;");
+    assert_has(&printed, WARNING);
     assert!(laptop.world.dynamo.rows(TABLE).await.is_empty(), "the stream was paused");
 
     // Users empty their view after the dry run, so that must warn too.
@@ -139,7 +139,7 @@ async fn backfill_changes_nothing_until_the_shell_has_the_variables() {
     assert_has(&printed, WARNING);
 
     laptop.set(HANDLERS_VARIABLES);
-    Running::start(ledger::command(&laptop, &apply)).ends(0).await;
+    Running::start(ledger::command(&laptop, &format!("{apply} --yes"))).ends(0).await;
     let [real, default] = ledgers(&laptop);
     assert!(real.lines().count() == 1 && real.contains("tea"), "{real}");
     assert_eq!(default, "");

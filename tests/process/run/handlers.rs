@@ -98,7 +98,8 @@ async fn redriven_handler_counts_days_in_utc_unless_a_zone_is_exported() {
     std::fs::write(laptop.path("app.py"), DAILY_HANDLER).unwrap();
     let bootstrap = format!("{ROOT}/examples/bootstrap/bootstrap.py");
     for exported in [None, Some(("TZ", "NZDT-13"))] {
-        let mut command = laptop.tool("redrive --from failed --apply --yes --runtime --");
+        let mut command =
+            laptop.tool("redrive --from failed --apply --out-of-order --yes --runtime --");
         command.args([&python(), &bootstrap, "app.handler"]).env_remove("TZ").envs(exported);
         Running::start(command).ends(0).await;
         laptop.delete_marks().await;

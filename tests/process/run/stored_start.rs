@@ -50,7 +50,7 @@ async fn a_run_on_a_tables_stream_continues_at_the_stored_start() {
 async fn the_functions_start_does_not_pass_a_trials_stored_one() {
     let mut laptop = laptop_with_a_record().await;
     trial::deploy(&mut laptop, json!({ "LEASEHOLD_START_AT": "latest" })).await;
-    let run = "--function reader run --namespace trial";
+    let run = "--function reader run --namespace trial --yes";
     fail_first_batch(&laptop, run).await;
     assert_handles(&laptop, run, "1 record").await;
 }

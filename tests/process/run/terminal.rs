@@ -116,7 +116,7 @@ async fn closing_the_terminal_stops_a_redrive_after_its_batch() {
     let give_up = format!("{DRAIN} --batch-size 1 --retries 0 --on-failure failed");
     laptop.start(&give_up, "exit 2").ends(0).await;
     let script = "cat >/dev/null; : >close; until [ -e closed ]; do sleep 0.05; done; sleep 0.3; echo done >>calls";
-    let line = "redrive --from failed --apply --yes";
+    let line = "redrive --from failed --apply --out-of-order --yes";
     let [_, screen] = on_closing_terminal(&laptop, line, &["--", "sh", "-c", script]).ends(1).await;
     assert_has(&screen, "Handling the first batch");
     assert_eq!(laptop.read("calls"), "done\n");

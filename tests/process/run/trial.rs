@@ -1,11 +1,13 @@
-//! `--function F run`: a trial touches nothing of production.
+//! `--function F run`: a trial leaves production's rows and destination alone, and asks before its program writes.
 
 use axum::routing::get;
+use leasehold_testkit::terminal;
 use serde_json::json;
 
 use super::*;
 
-const TRIAL: &str = "--function reader run --no-follow";
+const UNCONFIRMED: &str = "--function reader run --no-follow";
+const TRIAL: &str = "--function reader run --no-follow --yes";
 
 /// Nothing serves this queue, so a write to it would block the shard.
 const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:failures";
@@ -18,7 +20,9 @@ pub(super) async fn deploy(laptop: &mut Laptop, more: Value) {
     });
     variables.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     variables.as_object_mut().unwrap().retain(|_, value| !value.is_null());
-    let configuration = json!({ "Environment": { "Variables": variables } }).to_string();
+    let arn = "arn:aws:lambda:us-east-1:123456789012:function:reader";
+    let configuration =
+        json!({ "FunctionArn": arn, "Environment": { "Variables": variables } }).to_string();
     let routes =
         axum::Router::new().route("/2015-03-31/functions/reader/configuration", get(configuration));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -30,6 +34,32 @@ pub(super) async fn deploy(laptop: &mut Laptop, more: Value) {
 fn files(laptop: &Laptop) -> Vec<String> {
     let entries = std::fs::read_dir(&laptop.directory).unwrap();
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+/// §risks-need-consent
+#[tokio::test]
+async fn program_that_may_write_starts_only_with_consent() {
+    for options in ["--in-memory", "--namespace trial"] {
+        let (mut laptop, _) = Laptop::with_records(&["a"]).await;
+        deploy(&mut laptop, json!({})).await;
+        let command = || {
+            let mut command = laptop.tool(&format!("{UNCONFIRMED} {options}"));
+            command.args(["--", "sh", "-c", "cat >>bookings"]);
+            command
+        };
+        let bookings = || laptop.read("bookings").lines().count();
+
+        let scripted = leasehold_testkit::wait::output(command()).await;
+        let declined = terminal::run(command(), terminal::decline).await;
+        assert_eq!(bookings(), 0, "{options}");
+        assert_eq!([scripted.status.code(), declined.code], [Some(5); 2], "{declined:#?}");
+        assert_has(&declined.screen, "its writes are REAL");
+        assert!(laptop.world.dynamo.rows(TABLE).await.is_empty());
+
+        let accepted = terminal::run(command(), terminal::agree).await;
+        assert_eq!((accepted.code, accepted.questions()), (Some(0), vec!["Continue?"]));
+        assert_eq!(bookings(), 1, "{options}");
+    }
 }
 
 #[tokio::test]
@@ -140,7 +170,7 @@ async fn a_schedules_settings_are_not_inherited_and_the_others_are_listed() {
         "LEASEHOLD_STOP_WHEN_CAUGHT_UP": "true", "LEASEHOLD_BATCH_SIZE": "7", "LEASEHOLD_FILTER": "",
     });
     deploy(&mut laptop, settings).await;
-    let tool = laptop.start("--function reader run --in-memory", "cat");
+    let tool = laptop.start("--function reader run --in-memory --yes", "cat");
     let has = |count| tool.texts()[0].matches("sequenceNumber").count() == count;
     until("all shards", async || has(40)).await;
     tokio::time::sleep(processes::secs(2)).await;
@@ -175,11 +205,11 @@ async fn the_shell_decides_on_aggregates_if_the_function_does_not() {
 async fn a_script_is_refused_the_functions_records() {
     let (mut laptop, _) = Laptop::with_records(&["a"]).await;
     deploy(&mut laptop, json!({})).await;
-    let [_, error] = laptop.start(TRIAL, "cat").ends(5).await;
+    let [_, error] = laptop.start(UNCONFIRMED, "cat").ends(5).await;
     assert_has(&error, "warning: reader will not get the records");
     assert!(laptop.world.dynamo.rows(TABLE).await.is_empty());
 
-    assert_has(&laptop.start(&format!("{TRIAL} --yes"), "cat").ends(0).await[0], "sequenceNumber");
+    assert_has(&laptop.start(TRIAL, "cat").ends(0).await[0], "sequenceNumber");
 }
 
 #[tokio::test]
@@ -206,7 +236,7 @@ async fn in_memory_after_the_program_is_refused_before_any_lease() {
     assert_has(&start(&format!("{TRIAL} --in-memory")).ends(0).await[0], "sequenceNumber");
     assert!(laptop.world.dynamo_proxy.counts().is_empty());
 
-    assert_has(&start(TRIAL).ends(5).await[1], "--in-memory before --");
+    assert_has(&start(UNCONFIRMED).ends(5).await[1], "--in-memory before --");
     assert!(laptop.world.dynamo.rows(TABLE).await.is_empty());
     // Without a deployed function, the program may well have such an option.
     assert_has(&start(DRAIN).ends(0).await[0], "sequenceNumber");
@@ -247,7 +277,8 @@ async fn a_trial_with_transactions_validates_and_prints_the_writes() {
         "LEASEHOLD_TRANSACTION_TABLES": "balances", "LEASEHOLD_ON_FAILURE": QUEUE, "LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS": "0",
     });
     deploy(&mut laptop, settings).await;
-    let line = format!("{TRIAL} --in-memory");
+    // The program's writes are only printed, so nothing is asked.
+    let line = format!("{UNCONFIRMED} --in-memory");
     let item = json!({
         "account": { "S": "bob" }, "b": { "B": "AQ==" }, "l": { "L": [{ "NULL": true }, { "BOOL": false }] },
         "m": { "M": { "s": { "SS": ["x"] }, "n": { "NS": ["1"] }, "b": { "BS": ["Ag=="] } } },
@@ -279,7 +310,7 @@ async fn another_namespace_names_the_tables_before_it_commits() {
     let (mut laptop, _) = Laptop::with_records(&["a"]).await;
     deploy(&mut laptop, json!({ "LEASEHOLD_TRANSACTION_TABLES": "balances,markers" })).await;
     let script = format!("echo called >&2; {}", replying(&[]));
-    let line = format!("{TRIAL} --namespace trial");
+    let line = format!("{UNCONFIRMED} --namespace trial");
     let [_, error] = laptop.start(&line, &script).ends(5).await;
     assert_has(&error, "warning: the program's writes are committed to balances, markers");
     assert!(!error.contains("called"), "{error}");
