@@ -69,8 +69,9 @@ fn filled_table(action: &TransactWriteItem) -> Option<&String> {
 /// undoes the correction.
 fn failing_item(keys: &str, why: &str, margin: Duration) -> String {
     format!(
-        "the handler fails on the item {keys}: {why}; correct the handler and repeat, keeping the view. If the item is \
-         wrong instead, correct it in the table, wait for over {} s (--margin), empty the view and add --restart",
+        "the handler fails on the item {keys}: {why}. If the handler is wrong, correct the handler and repeat this \
+         command, without emptying the view. If the item is wrong, correct it in the table, wait for over {} s \
+         (--margin), empty the view and add --restart",
         margin.as_secs_f64()
     )
 }

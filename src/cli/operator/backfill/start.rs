@@ -60,8 +60,8 @@ impl Backfill<'_> {
             (_, Ok(spool)) => self.continue_delivery(row, spool).await,
             // A process that waits for its credentials has no heartbeat, and could refill the view before the restart.
             (_, Err(why)) => Err(refusal(format!(
-                "cannot continue the backfill, because {why}: repeat it on the same machine with the same --spool, or \
-                 make sure that its process has ended, and only then {START_OVER}"
+                "cannot continue the backfill, because {why}. To continue, repeat it on the same machine with the \
+                 same --spool. To start over, make sure that its process has ended, and only then {START_OVER}"
             ))),
         }
     }

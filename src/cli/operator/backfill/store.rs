@@ -53,8 +53,8 @@ pub(crate) async fn require_no_backfill(context: &StreamContext) -> Result<Backf
         return Ok(row);
     }
     let text = format!(
-        "a backfill of {} is under way or was interrupted: let it finish, continue it by repeating its command \
-         without --restart, or abandon it with `leasehold resume --force`",
+        "a backfill of {} is under way or was interrupted. If it is running, let it finish. Otherwise continue it \
+         by repeating its command without --restart, or abandon it with `leasehold resume --force`",
         context.stream_key()
     );
     Err(ToolError::new(Exit::Refused, text))

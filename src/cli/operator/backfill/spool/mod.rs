@@ -444,7 +444,7 @@ pub(crate) fn remove(directory: &Path, id: &str) -> bool {
 /// The note for the discarded backfill `id`, whose spool was not deleted. Its row does not say where that is.
 pub(crate) fn leftover_note(id: &str) -> String {
     format!(
-        "note: a plain copy of the table's items may remain on the machine that ran the backfill {id}: delete {} and \
+        "note: a plain copy of the table's items may remain on the machine that ran the backfill {id}. Delete {} and \
          any journal beside it, in that command's --spool or TMPDIR",
         file_name(id)
     )
