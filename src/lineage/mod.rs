@@ -352,6 +352,11 @@ pub(crate) trait Rows {
     fn has_reader(&self, _shard: &str) -> bool {
         false
     }
+
+    /// Whether a started descendant has shown earlier that the shard is finished, and it has had no row since.
+    fn was_presumed_finished(&self, _shard: &str) -> bool {
+        false
+    }
 }
 
 #[cfg(test)]

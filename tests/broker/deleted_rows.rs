@@ -8,7 +8,9 @@ use leasehold::lease::{
     Change, Condition, Edit, LEASE_DURATION, LeaseKey, LeaseStore, Row, StoreError, StoreErrorKind,
     Value,
 };
-use leasehold::{Broker, Error, Position, Reason, Run, Subscription, Summary};
+use leasehold::{
+    Aggregate, Broker, Error, HandlerError, Position, Reason, Run, Subscription, Summary, each,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::service::streams::{Streams, noted, stopped};
@@ -400,6 +402,56 @@ async fn finished_parent_stays_finished_across_the_scans_of_finished_rows() {
     assert_eq!(scene.notes.all(), ["a", "b", "c"]);
     assert_eq!(pause_in(&scene.table).await, None);
     assert_eq!(scene.table.row(&parent).await, Row::default());
+}
+
+/// Only the children's rows show that the parent is finished. Their owner has crashed, so it sets no pause.
+#[seeded::test]
+async fn parent_that_is_presumed_finished_stays_so_without_its_children() {
+    let (scene, parent) = scene_with_record();
+    let children = scene.stream.split(&parent);
+    scene.put(&children[0], ["b"]);
+    let broker = scene.noting(Position::TrimHorizon);
+    broker.run(scene.once()).await.unwrap();
+    assert_eq!(scene.notes.take(), ["a", "b"]);
+    scene.table.delete(&parent);
+    for child in &children {
+        scene.table.hold_as_stranger(child).await;
+    }
+
+    let delete = async {
+        sleep(secs(5)).await;
+        children.iter().for_each(|child| scene.table.delete(child));
+    };
+    let (result, ()) = tokio::join!(biased; broker.run(Run::lasting(secs(120))), delete);
+
+    assert_eq!(scene.notes.all(), NOTHING);
+    assert!(result.unwrap_err().to_string().contains("The stream is now paused"));
+    assert_eq!(pause_in(&scene.table).await, pause_of_run());
+    assert_eq!(scene.table.row(&parent).await, Row::default());
+}
+
+/// After the row's checkpoint alone, the aggregate's first two user records would be handled again.
+#[seeded::test]
+async fn checkpoint_of_a_deleted_row_includes_the_progress_inside_an_aggregate() {
+    let (scene, shard) = scene_with_record();
+    let packed = (0..4).fold(Aggregate::default(), |all, n| all.user("key", n.to_string()));
+    scene.stream.put(&shard, "key", packed.seal()).unwrap();
+    let handler = each(|record| async move {
+        if record.sub_sequence == Some(2) {
+            return Err(HandlerError::unavailable("not now").into());
+        }
+        Ok(())
+    });
+    let subscription = Subscription::new(name()).start_at(Position::TrimHorizon);
+    let broker = Broker::new(scene.stream.clone(), scene.table.clone())
+        .clock(scene.clock.clone())
+        .subscribe(subscription, handler);
+    let warnings = Warnings::listen();
+    let result = run_with(&broker, async { scene.table.delete(&shard) }).await;
+
+    let summary = assert_paused(&scene, &shard, result).await;
+    assert_eq!(summary.shards[0].checkpoint.as_deref(), Some("2.1"));
+    assert!(warnings.text().contains("checkpoint=\"2.1\""), "{}", warnings.text());
 }
 
 /// The waiting run has seen neither the parent's end nor its children.

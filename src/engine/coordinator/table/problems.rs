@@ -45,6 +45,8 @@ impl ShardTable {
                 continue;
             }
             state.warning = Some(warning);
+            // The marks depend on whether a shard was presumed finished.
+            self.changed.insert(shard.clone());
 
             match warning {
                 // Its children fail on the gap, or an operator has accepted it by resetting them.
