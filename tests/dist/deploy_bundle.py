@@ -136,7 +136,7 @@ class Bundle(unittest.TestCase):
         payloads = runs.put_records(self.emulator, "order")
         self.assertCountEqual(self.catch_up(), payloads)
         self.assertEqual(self.catch_up(), [])
-        self.assertEqual(runs.have_checkpoints(self.emulator, self.check.removesuffix(" check")), [True, True])
+        self.assertEqual(runs.have_checkpoints(self.emulator, self.check.partition(" check")[0]), [True, True])
 
     def test_sam_follows_the_readme_in_one_region_whatever_was_set(self):
         with self.account("sam"):
