@@ -310,7 +310,7 @@ async fn a_reset_moves_to_a_new_stream_only_after_the_old_one_is_read() {
         plan.contains("SKIPS any changes between") && !plan.contains("skips nothing"),
         "{plan}"
     );
-    assert!(warning.contains("rebuild it with `leasehold backfill"), "{warning}");
+    assert!(warning.contains("rebuild the view with `leasehold backfill"), "{warning}");
     tool.ok("check").await;
     assert_eq!(changed_items(tool).await.unwrap(), "c");
 }

@@ -194,7 +194,8 @@ async fn unreadable_record_that_the_filter_now_excludes_stays_until_it_is_droppe
     let (code, messages) = site.redrive(&narrowed, "").await;
     assert_eq!((code, site.delivered()), (1, vec![]), "{messages}");
     assert!(
-        messages.contains("to drop it, use --edit; to deliver it, first remove Filter"),
+        messages.contains("drop it, use --edit")
+            && messages.contains("deliver it, first remove Filter"),
         "{messages}"
     );
 

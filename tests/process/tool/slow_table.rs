@@ -17,7 +17,7 @@ async fn commands_wait_longer_for_the_table_than_a_reader() {
     assert!(!world.dynamo.row(TABLE, STREAM).await.unwrap().contains_key("paused"));
 }
 
-async fn skip_without_the_reply_to(write: u64) {
+async fn skip_without_the_reply_to(operation: &str) {
     let world = world(1).await;
     let all = put(&world, 2).await;
     let blocked = [
@@ -32,7 +32,7 @@ async fn skip_without_the_reply_to(write: u64) {
     world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), row.into()).await;
 
     let never = Gate::new();
-    let lost = world.dynamo_proxy.rule(Rule::on("UpdateItem").nth(write).hold_reply(&never));
+    let lost = world.dynamo_proxy.rule(Rule::on(operation).nth(1).hold_reply(&never));
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("skipped");
     Tool::of(&world).ok(&format!("skip 0 --output {}", file.display())).await;
@@ -42,8 +42,11 @@ async fn skip_without_the_reply_to(write: u64) {
     assert_eq!(handled(&world).await, all[1..]);
 }
 
-/// The first write places the claim, and the second moves the shard.
+/// The first write places the claim, and a transaction moves the shard and issues the receipt.
 #[tokio::test]
 async fn skip_survives_a_lost_reply() {
-    tokio::join!(skip_without_the_reply_to(1), skip_without_the_reply_to(2));
+    tokio::join!(
+        skip_without_the_reply_to("UpdateItem"),
+        skip_without_the_reply_to("TransactWriteItems")
+    );
 }

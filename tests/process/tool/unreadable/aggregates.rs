@@ -91,19 +91,16 @@ async fn change_before_the_repair(deaggregates: bool) {
     site.write_and_run(2).await;
 
     let [_, error] = site.tool.run(UNPARK, 5).await;
-    assert!(
-        error.contains("another Deaggregate") && error.contains("Overtaken records"),
-        "{error}"
-    );
+    assert!(error.contains("run `leasehold pause --wait`, and repeat this command"), "{error}");
+    site.tool.ok("pause --wait").await;
+    let [_, error] = site.tool.run(UNPARK, 5).await;
+    assert!(error.contains("has gone past") && error.contains(r#"follow "Replay""#), "{error}");
     assert_eq!(site.values(), [2; 6]);
 
     // That procedure replays the stream after the redrive.
-    for line in [
-        "pause --wait",
-        &format!("{UNPARK} --yes"),
-        "reset --to trim_horizon --apply --yes",
-        "resume",
-    ] {
+    for line in
+        [&format!("{UNPARK} --out-of-order"), "reset --to trim_horizon --apply --yes", "resume"]
+    {
         site.tool.ok(line).await;
     }
     site.run().await;
