@@ -15,6 +15,6 @@ pub(super) const DOCS: &[SettingDoc] = &[text(
     "CONSUMER",
     "a consumer's name, or one consumer ARN per stream, separated by commas",
     Preset::Unset,
-    "Read by [enhanced fan-out](guides/capacity.md#enhanced-fan-out) through this registered consumer, instead of \
-     polling.",
+    "Makes the reader use [enhanced fan-out](guides/capacity.md#enhanced-fan-out) instead of polling. The consumer \
+     must already be registered.",
 )];

@@ -15,6 +15,6 @@ pub(super) const DOCS: &[SettingDoc] = &[text(
     TABLES,
     "table names, separated by commas",
     Preset::Unset,
-    "Turns on [exactly-once writes](exactly-once.md), and names the only DynamoDB tables that the handler may write to. \
-     A stack takes up to five.",
+    "Turns on [exactly-once writes](exactly-once.md), and names the DynamoDB tables that the handler may write to. \
+     Writes to any other table are refused. A stack accepts up to five tables.",
 )];

@@ -15,6 +15,6 @@ pub(super) fn read(vars: &mut EnvReader, read: &mut ReadSettings) {
 pub(super) const DOCS: &[SettingDoc] = &[number(
     &TUMBLING_WINDOW,
     Preset::Is("0"),
-    "The length of a [tumbling window](guides/windows.md), in which the handler passes a state from call to call. \
-     0 turns windows off.",
+    "The length of a [tumbling window](guides/windows.md), within which the handler passes a state from one call to \
+     the next. With 0, windows are off.",
 )];

@@ -50,71 +50,74 @@ const SETTINGS: &[SettingDoc] = &[
         "STREAMS",
         "names or ARNs, separated by commas",
         Required,
-        "The streams to read; `dynamodb:TABLE` is the [stream of a table](guides/dynamodb-streams.md). Two streams \
-         with the same name (in two regions, say) need two readers, \
-         one of them with its own namespace.",
+        "The streams to read. Write `dynamodb:TABLE` for the [stream of a table](guides/dynamodb-streams.md). One \
+         reader cannot read two streams that have the same name, such as in two regions. Use two readers, and give \
+         one of them its own namespace.",
     ),
     text(
         "HANDLER",
         "`lambda:NAME-or-ARN`, a function's ARN, `jsonl:PATH`, `jsonl:-`, `count`",
         Required,
-        "What the ready-made reader does with records. A program with its own handler \
-         rejects this setting.",
+        "Chooses what the ready-made reader does with records. If your program has its own handler, it rejects this \
+         setting.",
     ),
     text(
         "TABLE",
         "a name or an ARN",
         Unset,
-        "The lease table, which is required on Lambda. Without it, checkpoints are kept in one process's memory.",
+        "The DynamoDB table that stores the leases and checkpoints. On Lambda you must set it. Elsewhere, a reader \
+         without a table keeps its checkpoints only in its own memory.",
     ),
     text(
         "NAMESPACE",
         "a name",
         Unset,
-        "Separates the rows of applications that share a table. **With a new namespace, a reader \
-         [starts afresh](deploy.md#change-the-namespace-or-the-table),** and can skip records.",
+        "Keeps this reader's rows apart from those of other applications that share the lease table. **If you change \
+         the namespace, the reader [starts afresh](deploy.md#change-the-namespace-or-the-table),** and can skip \
+         records.",
     ),
     text(
         "STREAM_ROLE_ARN",
         "the ARN of an IAM role",
         Unset,
-        "A role to assume for reading [another account's streams or \
+        "An IAM role that the reader assumes in order to read [another account's streams or \
          tables](reference/security.md#another-accounts-stream).",
     ),
     text(
         "STREAM_ROLE_EXTERNAL_ID",
         "2 to 1224 characters",
         Unset,
-        "The external id that this role's trust policy requires.",
+        "The external id, if the trust policy of the role in `StreamRoleArn` requires one.",
     ),
     text(
         "START_AT",
         "`latest`, `trim_horizon` (or `earliest`), a [time](#times)",
         Is("latest"),
-        "Where shards without a checkpoint start. A time is rounded down to its tumbling window's start, and \
-         rejected if more than a minute ahead of the service's clock.",
+        "Where the reader starts in a shard that has no checkpoint. With tumbling windows, a time is rounded down to \
+         the start of its window. A time is rejected if it is more than a minute ahead of the service's clock.",
     ),
     text(
         "UNTIL",
         "a [time](#times)",
         Unset,
-        "Where reading ends: see [Replay a period](#replay-a-period). The run then ends with the reason \
-         `finished`, a minute later if arrival times are out of order. It must be after `StartAt`. Refused with transactions.",
+        "A time at which the reader stops, so that you can [replay a period](#replay-a-period). The run then ends \
+         with the reason `finished`. If arrival times are out of order, it ends a minute later. The time must be \
+         after `StartAt`. You cannot combine this with transactions.",
     ),
     text(
         "ON_GAP",
         "`continue`, `fail`",
         Is("continue"),
-        "What happens if a shard's records expired before they were read: it continues at the oldest \
-         remaining record, or fails and keeps its position.",
+        "Decides what happens if a shard's records have expired before the reader read them. With `continue`, the \
+         reader goes on at the oldest remaining record. With `fail`, the shard fails, and keeps its position.",
     ),
     number(
         &RELAY,
         Unset,
-        "Hand shards over from run to run instead of balancing them: a run waits for a release that is \
-         announced at most this far ahead. It must exceed the longest time between two ticks (119 s for a \
-         schedule of every minute), or a hand-over leaves a gap. In a stack, `off` gives \
-         [balanced runs](guides/capacity.md#choose-a-schedule).",
+        "Makes each run hand its shards over to the next run, instead of sharing them. A new run waits if another run \
+         will release its shards within this time. Keep the value above the longest time between two ticks, which is \
+         119 s for a schedule of every minute. Otherwise there is a time after a hand-over in which no run reads. In \
+         a stack, `off` gives [balanced runs](guides/capacity.md#choose-a-schedule).",
     ),
     number(
         &MAX_SHARDS,
@@ -124,148 +127,157 @@ const SETTINGS: &[SettingDoc] = &[
     number(
         &MAX_RUNS,
         Is("1"),
-        "Lets a relay [scale out](guides/capacity.md#scaling-out) to this many working runs. Ignored with \
-         `LEASEHOLD_MAX_SHARDS`.",
+        "The maximum number of working runs to which the reader [scales out](guides/capacity.md#scaling-out) under \
+         load. This needs `RelayMs`, and is ignored if you set `MaxShards`.",
     ),
     text(
         "STANDBY",
         "`true`, `false`",
         Is("false"),
-        "Keep one more run [waiting at all times](guides/capacity.md#a-permanent-standby), for a frozen or lost host.",
+        "Keeps one more run [waiting at all times](guides/capacity.md#a-permanent-standby), so that it can take over \
+         if the working run's host freezes or is lost.",
     ),
     number(&BATCH_SIZE, Is("100"), "The maximum number of records in a batch."),
     number(
         &BATCHING_WINDOW,
         Is("0"),
-        "How long a batch waits for more records. It is delivered earlier at 6 MB, when memory is short, \
-         at half of the maximum record age, or so that its call can end within the run.",
+        "How long a batch waits for more records. The reader delivers the batch earlier if it reaches 6 MB, if memory \
+         is short, or if a record reaches half of `MaximumRecordAgeInSeconds`. It also does so if the call could \
+         otherwise not end within the run.",
     ),
     text(
         "FILTER",
         "a pattern, several as `{\"$or\": [A, B]}`, or a mapping's `FilterCriteria`",
         Unset,
-        "[Which records are handled](handlers.md#filter-records). The others count as done.",
+        "Passes only [the matching records](handlers.md#filter-records) to the handler. The other records count as \
+         done.",
     ),
     text(
         "DEAGGREGATE",
         "`true`, `false`",
         Unset,
-        "Unpack [KPL aggregates](guides/aggregates.md). By default, that depends on the kind of handler.",
+        "Whether the reader unpacks [KPL aggregates](guides/aggregates.md). The default depends on the kind of \
+         handler.",
     ),
     number(
         &PARALLELIZATION_FACTOR,
         Is("1"),
-        "How many batches of a shard are handled at once, in [lanes](guides/lanes.md).",
+        "How many batches of one shard the handler gets at the same time. The reader divides the shard into this many \
+         [lanes](guides/lanes.md).",
     ),
     text(
         "REPORT_BATCH_ITEM_FAILURES",
         "`true`, `false`",
         Is("true"),
-        "Read `batchItemFailures` in the [replies](reference/formats.md#the-reply) of `lambda:` and \
-         `esm` handlers. If `false`, no reply reports a failure.",
+        "Whether the reader looks for `batchItemFailures` in the [replies](reference/formats.md#the-reply) of \
+         `lambda:` and `esm` handlers. If this is `false`, a reply cannot report a failure.",
     ),
     number(
         &MAXIMUM_RETRY_ATTEMPTS,
         Is("-1"),
-        "Give up a batch after this many retries; `-1` means never. A call that never reached the handler \
-         (denied, throttled, not found) does not count as an attempt: its shard waits instead.",
+        "The number of retries after which the reader gives a failing batch up. With `-1`, it never does. A call does \
+         not count as an attempt if it never reached the handler, for example because it was denied or throttled, or \
+         the function was not found. The shard waits instead.",
     ),
     number(
         &MAXIMUM_RECORD_AGE,
         Is("-1"),
-        "Give up records that are older than this; `-1` means never.",
+        "The age above which the reader gives records up. With `-1`, it never does.",
     ),
     text(
         "BISECT_BATCH_ON_FUNCTION_ERROR",
         "`true`, `false`",
         Is("false"),
-        "Split a failing batch in half until the failing record is alone. Splitting uses no retries.",
+        "Splits a failing batch in half, again and again, until the failing record is alone. Splitting does not use \
+         up any retries.",
     ),
     text(
         "PARK_FAILING_KEYS",
         "`true`, `false`",
         Is("false"),
-        "After a record is given up, [its key's later records follow it](handlers.md#a-handler-that-overwrites). \
-         Refused with `discard` or an age limit.",
+        "Keeps [each partition key's records in order](handlers.md#a-handler-that-overwrites). Once a record has gone \
+         to the dead-letter queue, later records with the same key go there too. You cannot combine this with \
+         `OnFailure=discard` or `MaximumRecordAgeInSeconds`.",
     ),
     text(
         "ON_FAILURE",
         "the ARN of an SQS queue, an SNS topic or an S3 bucket; a queue's URL; `s3://BUCKET`; `discard`",
         Unset,
-        "Where given-up records go. The limits on retries and on age require it. Each kind of destination \
-         has a Cargo feature (`sqs`, `sns`, `s3`), on by default.",
+        "The destination that receives the records which the reader gives up. It works as a dead-letter queue. You \
+         must set it if you set a retry limit or an age limit. Each kind of destination needs a Cargo feature (`sqs`, \
+         `sns` or `s3`), and all three are on by default.",
     ),
     text(
         "ON_FAILURE_BUCKET_OWNER",
         "an AWS account id",
         Unset,
-        "The account that [must own](reference/security.md#the-on-failure-bucket) the on-failure bucket. \
-         Required without a stack.",
+        "The account that [must own](reference/security.md#the-on-failure-bucket) the bucket in `OnFailure`. If you \
+         use a bucket without a stack, you must set this.",
     ),
-    number(&POLL, Is("1000"), "The interval between reads of an idle shard."),
+    number(&POLL, Is("1000"), "How long the reader waits between two reads of an idle shard."),
     text(
         "READ_SHARE",
         "0.01 to 1",
         Is("1"),
-        "The share of a shard's quota (5 reads and 2 MiB per second) to use. A value below 1 leaves the \
-         rest to other consumers.",
+        "The share of each shard's read quota that this reader may use. The quota is 5 reads and 2 MiB per second. A \
+         value below 1 leaves the rest to other consumers.",
     ),
     text(
         "PACE_READS",
         "`true`, `false`",
         Is("true"),
-        "Keep to a shard's read quota from the first call. Turn it off only for stand-ins and benchmarks: a \
-         backlog is then read at full speed until a call is throttled.",
+        "Keeps the reader within each shard's read quota from its first call on. Turn this off only for stand-ins and \
+         benchmarks. The reader then reads a backlog at full speed until a call is throttled.",
     ),
     number(
         &MARGIN,
         Is("5000"),
-        "How long before its deadline a run stops reading (at most a fifth of the run). It also limits \
-         the time to shut down after SIGTERM or SIGINT.",
+        "How long before its deadline a run stops reading. The margin is never more than a fifth of the run. This \
+         also limits how long the reader takes to shut down after SIGTERM or SIGINT.",
     ),
     number(
         &RUN,
         Is("60000"),
-        "The length of a run if the invocation's deadline is implausible, as under `cargo lambda watch`.",
+        "How long a run lasts if the invocation has no plausible deadline, as under `cargo lambda watch`.",
     ),
     text(
         "STOP_WHEN_CAUGHT_UP",
         "`true`, `false`",
         Is("false"),
-        "End the run once it has read all records that existed when it started.",
+        "Ends a run once it has read all the records that existed when it started.",
     ),
     number(
         &crate::subscription::run::IDLE_EXIT,
         Unset,
-        "End the run once its shards are read to their tips and no record has arrived for this long. The first \
-         record after a silence then waits for the next tick.",
+        "Ends a run once it has caught up on all its shards, and no record has arrived for this long. The next record \
+         then waits until the next tick starts a run.",
     ),
     text(
         "ERROR_DETAIL",
         "`full`, `type`",
         Is("full"),
-        "With `type`, the reader logs and stores only the type of a handler's error, since its message \
-         may quote a payload. Panics and redrives [can still show the message](reference/security.md#where-your-data-goes).",
+        "A handler's error message may quote a record. With `type`, the reader logs and stores only the error's type. \
+         Panics and redrives [can still show the message](reference/security.md#where-your-data-goes).",
     ),
     number(
         &TARGET_TIMEOUT,
         Unset,
-        "[The timeout of a handler function](handlers.md#the-handlers-timeout), required on Lambda. \
-         A Rust handler's call is dropped, and fails, after this long without progress. Rejected \
-         with `count` and `jsonl`.",
+        "For a handler function, give [that function's timeout](handlers.md#the-handlers-timeout). A reader on Lambda \
+         requires it. For a Rust handler, the reader cancels a call that has made no progress for this long, and the \
+         call fails. You cannot set this with the handlers `count` and `jsonl`.",
     ),
     number(
         &MEMORY,
         Unset,
-        "The memory size from which reads are budgeted. Defaults to the reader's memory, or to 512 MiB \
-         outside Lambda.",
+        "The amount of memory from which the reader works out how far it may read ahead. On Lambda, the default is \
+         the reader's memory size. Elsewhere it is 512 MiB.",
     ),
     text(
         "MONITORING",
         "`full`, `lean`",
         Is("full"),
-        "With `lean`, the reader only logs its metrics, and a stack publishes those that its alarms read: see \
-         [Lean monitoring](reference/metrics.md#lean-monitoring).",
+        "With [`lean`](reference/metrics.md#lean-monitoring), the reader only logs its metrics, and the stack \
+         publishes only the metrics that its alarms need.",
     ),
 ];
 

@@ -2,98 +2,138 @@
 
 /// The parameters that have no variable of the same name, whose meaning they would share.
 const MEANINGS: &[(&str, &str)] = &[
-    ("StreamName", "One to five Kinesis streams, separated by commas. Sets `LEASEHOLD_STREAMS`."),
-    ("SourceTable", "One [DynamoDB table](guides/dynamodb-streams.md), in place of `StreamName`."),
+    (
+        "StreamName",
+        "The names of one to five Kinesis streams, separated by commas. This sets `LEASEHOLD_STREAMS`.",
+    ),
+    (
+        "SourceTable",
+        "The name of one [DynamoDB table](guides/dynamodb-streams.md) whose changes the reader reads. \
+                     Give this in place of `StreamName`.",
+    ),
     (
         "TargetFunctionName",
-        "The handler function, in this account and region, with an optional alias or version. Sets \
-         `LEASEHOLD_HANDLER`.",
+        "The name of your handler function, which must be in this account and region. You can add an alias or a \
+         version. This sets `LEASEHOLD_HANDLER`.",
     ),
     (
         "HandlerSetting",
-        "Instead of `TargetFunctionName`: `count`, `jsonl:-`, [`own`](guides/rust-handlers.md#deploy-your-own-program), or \
-         `lambda:ARN` for a function or an alias in any account or region.",
+        "Another handler, in place of `TargetFunctionName`. Give `lambda:ARN` for a function or an alias in any \
+         account or region, or [`own`](guides/rust-handlers.md#deploy-your-own-program) for a Rust handler that is \
+         compiled into the reader. The built-in handlers are `count` and `jsonl:-`.",
     ),
-    ("AlarmTopicArn", "The SNS topic for [alarms](alarms.md)."),
-    ("OnFailureKmsKeyArn", "The destination's customer managed key."),
+    ("AlarmTopicArn", "The SNS topic that the [alarms](alarms.md) notify."),
+    (
+        "OnFailureKmsKeyArn",
+        "The ARN of the customer managed KMS key, if one encrypts the destination in `OnFailure`.",
+    ),
     (
         "StreamArn",
-        "The ARNs of all the streams, if one is in another account or region. `StreamName` then only selects the \
-         dashboard's metrics.",
+        "If any stream is in another account or region, give the ARNs of all the streams here. `StreamName` then only \
+         selects the metrics that the dashboard shows.",
     ),
-    ("KmsKeyArn", "The customer managed keys of the streams and tables."),
+    (
+        "KmsKeyArn",
+        "The ARNs of the customer managed KMS keys that encrypt your streams and tables, separated by \
+                   commas.",
+    ),
     (
         "ExistingLeaseTable",
-        "[A lease table to use](deploy.md#keep-or-share-the-table) in place of a new one. Sets `LEASEHOLD_TABLE`. \
-         If another stack reads the same stream with this table, give each its own `Namespace`.",
+        "The name of [an existing lease table](deploy.md#keep-or-share-the-table), which the stack uses instead of \
+         creating one. This sets `LEASEHOLD_TABLE`. If another stack reads the same stream with this table, give each \
+         its own `Namespace`.",
     ),
-    ("DeletionProtection", "Protects the stack's lease table."),
+    ("DeletionProtection", "Protects the stack's lease table from being deleted."),
     (
         "EnhancedFanOut",
-        "Registers a consumer for [enhanced fan-out](guides/capacity.md#enhanced-fan-out).",
+        "Makes the stack register a consumer, through which the reader uses [enhanced \
+         fan-out](guides/capacity.md#enhanced-fan-out).",
     ),
-    ("ConsumerArn", "An existing consumer for each stream. Sets `LEASEHOLD_CONSUMER`."),
-    ("Schedule", "When runs start."),
+    (
+        "ConsumerArn",
+        "For enhanced fan-out with consumers that you have registered yourself, give one consumer's ARN \
+                     for each stream. This sets `LEASEHOLD_CONSUMER`.",
+    ),
+    ("Schedule", "The schedule that starts the runs. Each of its invocations is a *tick*."),
     (
         "ScheduleState",
-        "`DISABLED` starts no more runs. Unlike `pause`, it does not stop a run under way.",
+        "With `DISABLED`, the schedule starts no more runs. Unlike `pause`, that does not stop a run that has already \
+         started.",
     ),
-    ("Timeout", "Seconds per run, up to Lambda's limit of 1,800."),
+    ("Timeout", "How many seconds a run can last. Lambda's limit is 1,800."),
     (
         "RunsPerTick",
-        "How many runs each tick starts, up to 4, for [large streams](deploy.md#large-streams).",
+        "How many runs each tick starts, up to 4. Raise this for [large streams](deploy.md#large-streams).",
     ),
-    ("CrashRecovery", "Starts a run at once [after a crash](guides/capacity.md#after-a-crash)."),
+    (
+        "CrashRecovery",
+        "Starts a new run at once [after a crash](guides/capacity.md#after-a-crash), without waiting \
+                       for the next tick.",
+    ),
     (
         "MemorySize",
-        "The reader's memory in MB, which also [decides its CPU share](guides/capacity.md).",
+        "The reader's memory in MB. This also [decides how much CPU it gets](guides/capacity.md).",
     ),
     (
         "ReservedConcurrency",
-        "The [executions to reserve](guides/capacity.md#concurrency). 0 reserves none.",
+        "The number of [concurrent executions](guides/capacity.md#concurrency) that Lambda reserves for the reader. \
+         With 0, it reserves none.",
     ),
     (
         "NotifyOnRecovery",
-        "Whether the topic gets a notice when an alarm clears, which suits a pager but not mail.",
+        "Whether the alarms' topic is also notified when an alarm clears. That is useful for a pager, but not for \
+         mail.",
     ),
     (
         "LogLevel",
-        "How much is [logged](reference/metrics.md#the-log). Metrics are written at every level.",
+        "How much the reader [logs](reference/metrics.md#the-log). It writes its metrics at every level.",
     ),
-    ("LogRetention", "The days for which the log is kept."),
+    ("LogRetention", "How many days the reader's log is kept."),
     ("Tracing", "`Active` turns on Lambda's X-Ray tracing."),
     (
         "OtelEndpoint",
-        "The collector's URL. Setting it turns [the export](guides/opentelemetry.md) on.",
+        "The URL of an OpenTelemetry collector. Setting it turns [the export](guides/opentelemetry.md) on.",
     ),
     (
         "OtelHeadersSecret",
         "A secret in Secrets Manager that holds the export's HTTP headers, such as an API key.",
     ),
-    ("OtelSampleRatio", "The fraction of traces that is exported."),
-    ("OtelMetricsTemporality", "`delta` for a backend that needs it, such as Datadog."),
+    ("OtelSampleRatio", "The fraction of traces that the reader exports."),
+    (
+        "OtelMetricsTemporality",
+        "Set this to `delta` if your backend needs delta metrics, as Datadog does.",
+    ),
     ("OtelXRayHeader", "Whether a handler function also gets the trace as an X-Ray header."),
     (
         "LayerArn",
-        "The arm64 Lambda layer of a collector. A policy that the collector needs goes into `ManagedPolicyArns`.",
+        "The ARN of an arm64 Lambda layer that contains a collector. If the collector needs a policy, add that policy \
+         to `ManagedPolicyArns`.",
     ),
     (
         "LagAlarm",
-        "The lag, in milliseconds, that raises an alarm. Keep it above the time between runs.",
+        "An alarm fires if the reader's lag reaches this many milliseconds. Keep the value above the time between two \
+         runs.",
     ),
     (
         "NoRunAlarm",
-        "The seconds without a successful run that raise an alarm: 300, 900, 1800, 3600, 7200, 21600, 86400 or \
-         93600. Keep them above the time between runs.",
+        "An alarm fires if no run has succeeded for this many seconds. Choose 300, 900, 1800, 3600, 7200, 21600, \
+         86400 or 93600, and keep the value above the time between two runs.",
     ),
     (
         "TrustedPrincipalArn",
-        "Who may assume the reader's role, to [check it](reference/tool.md#check).",
+        "An IAM principal that may assume the reader's role, in order to [check the role's \
+         permissions](reference/tool.md#check).",
     ),
-    ("PermissionsBoundaryArn", "A boundary for the reader's and the schedule's roles."),
-    ("ManagedPolicyArns", "Further policies for the reader's role."),
-    ("SubnetIds", "The subnets of a reader [in a VPC](guides/networks.md#in-a-vpc)."),
-    ("SecurityGroupIds", "The security groups of a reader in a VPC."),
+    (
+        "PermissionsBoundaryArn",
+        "A permissions boundary for the reader's role and the schedule's role.",
+    ),
+    ("ManagedPolicyArns", "The ARNs of managed policies to attach to the reader's role."),
+    (
+        "SubnetIds",
+        "To run the reader [in a VPC](guides/networks.md#in-a-vpc), give its subnets here.",
+    ),
+    ("SecurityGroupIds", "The reader's security groups, if it runs in a VPC."),
 ];
 
 pub(super) struct Parameter {
