@@ -98,25 +98,29 @@ async fn tool(laptop: &Laptop, line: &str) -> String {
     out
 }
 
+async fn assert_deployed_reader_gets_what_was_refused(host: Host) {
+    let laptop = Laptop::new(1).await;
+    LAMBDA.assert_reads_a_new_record(&laptop).await;
+    let waiting = put(&laptop.world, b"order").await;
+
+    let error = host.assert_is_refused(&laptop).await;
+    for part in ["the rows \"orders\" of table leases", "run --in-memory", "restart `make local`"] {
+        assert_has(&error, part);
+    }
+    let (text, _summary) = error.split_once("\nsummary: ").unwrap();
+    assert!(!text.to_lowercase().contains("namespace") && !text.contains("AWS_"), "{text}");
+
+    assert_eq!(LAMBDA.reads(&laptop).await, [waiting]);
+}
+
 #[tokio::test]
-async fn deployed_reader_gets_the_records_that_a_local_run_was_refused() {
-    let play = async |host: Host| {
-        let laptop = Laptop::new(1).await;
-        LAMBDA.assert_reads_a_new_record(&laptop).await;
-        let waiting = put(&laptop.world, b"order").await;
+async fn deployed_reader_gets_the_records_that_watch_was_refused() {
+    assert_deployed_reader_gets_what_was_refused(WATCH).await;
+}
 
-        let error = host.assert_is_refused(&laptop).await;
-        for part in
-            ["the rows \"orders\" of table leases", "run --in-memory", "restart `make local`"]
-        {
-            assert_has(&error, part);
-        }
-        let (text, _summary) = error.split_once("\nsummary: ").unwrap();
-        assert!(!text.to_lowercase().contains("namespace") && !text.contains("AWS_"), "{text}");
-
-        assert_eq!(LAMBDA.reads(&laptop).await, [waiting]);
-    };
-    tokio::join!(play(SAM_LOCAL), play(WATCH));
+#[tokio::test]
+async fn deployed_reader_gets_the_records_that_sam_local_was_refused() {
+    assert_deployed_reader_gets_what_was_refused(SAM_LOCAL).await;
 }
 
 #[tokio::test]
