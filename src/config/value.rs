@@ -64,9 +64,8 @@ fn same(one: &StreamName, other: &StreamName) -> String {
         format!("{one} is listed twice: give each stream once")
     } else {
         format!(
-            "{one} and {other} have the same name, so they would share rows in the lease table: if they are the \
-             same stream, list it once; otherwise read one of them in another function with its own \
-             LEASEHOLD_NAMESPACE"
+            "{one} and {other} have the same name, so they would share rows in the lease table. If they are the same \
+             stream, list it once. Otherwise read one of them in another function with its own LEASEHOLD_NAMESPACE"
         )
     }
 }

@@ -89,8 +89,8 @@ impl Call<'_> {
                 )
             ),
             Meaning::Missing => format!(
-                "{self} failed: there is no such {noun} in {region}; create it, or set \
-                 LEASEHOLD_ON_FAILURE to one that exists"
+                "{self} failed: there is no such {noun} in {region}. Create it, or set LEASEHOLD_ON_FAILURE to one \
+                 that exists"
             ),
             Meaning::Credentials => {
                 format!("{self} found no valid AWS credentials: {RENEW_CREDENTIALS}")

@@ -2,6 +2,11 @@
 
 use crate::util::truncate::{ONE_ERROR, cut};
 
+/// The remedy if the KMS key of a stream or a table is denied.
+#[cfg(any(feature = "kinesis", feature = "dynamodb-streams"))]
+pub(super) const GRANT_KEY: &str = "give the role kms:Decrypt on it (KmsKeyArn grants that to a stack's role), and \
+                                    check that the key is enabled";
+
 /// An error from a stream's source. Its message names the stream, the action and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]

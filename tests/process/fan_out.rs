@@ -51,7 +51,7 @@ async fn check_tests_both_permissions_without_subscribing() {
     check(&arn, 0, "likely kinesis:SubscribeToShard").await;
     assert!(world.kinesis.fan_out().calls().is_empty());
     check("other", 3, "the consumer other of stream orders does not exist").await;
-    check("other", 3, "was deleted: register it, correct LEASEHOLD_CONSUMER").await;
+    check("other", 3, "was deleted. Register it, or correct LEASEHOLD_CONSUMER").await;
     let deregistered = arn.replace("consumer/app", "consumer/gone");
     check(&deregistered, 3, "deploy EnhancedFanOut=false, and then true").await;
     check(&arn.replace(STREAM, "payments"), 2, "has no consumer of stream").await;

@@ -190,7 +190,7 @@ async fn an_oversized_record_fails_after_earlier_ones_are_done() {
     let batch = batch(records);
     let error = function.target.handle(batch.clone()).await.unwrap_err().text().to_owned();
     assert!(error.contains("record 2 is too large for the function orders-handler"), "{error}");
-    assert!(error.contains("its 4600000 bytes"), "{error}");
+    assert!(error.contains("Its 4600000 bytes"), "{error}");
     assert_eq!(function.requests(), texts(&[&["1"]]));
     assert_eq!(batch.done(), 1);
 }

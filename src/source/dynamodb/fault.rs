@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::aws::{CallErrorKey, Meaning, RENEW_CREDENTIALS, SdkFailure};
+use crate::source::error::GRANT_KEY;
 use crate::source::{SourceError, SourceErrorKind, StreamName};
 
 /// A call, as messages name it.
@@ -91,7 +92,7 @@ impl Call<'_> {
             ),
             Meaning::Key => format!(
                 "{self} cannot use the table's key: {} ({failure})",
-                failure.remedy("give the role kms:Decrypt on it, and see that it is enabled")
+                failure.remedy(GRANT_KEY)
             ),
             Meaning::Missing if is_table_call => format!(
                 "{wrong_name}: create it, or set LEASEHOLD_STREAMS (or Subscription::new) to one that does"

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::aws::{CallErrorKey, CallKind, Meaning, RENEW_CREDENTIALS, Reaction, SdkFailure};
+use crate::source::error::GRANT_KEY;
 use crate::source::{SourceError, SourceErrorKind, StreamName};
 
 /// A call, as error messages name it.
@@ -93,7 +94,7 @@ impl Call<'_> {
             ),
             Meaning::Key => format!(
                 "{self} cannot use the stream's key: {} ({failure})",
-                failure.remedy("give the role kms:Decrypt on it, and see that it is enabled")
+                failure.remedy(GRANT_KEY)
             ),
             Meaning::MissingShard => format!("{self} failed: {failure}"),
             Meaning::Missing => format!(
@@ -132,7 +133,7 @@ mod tests {
             (Meaning::Throttled, SourceErrorKind::Throttled, "throttled"),
             (Meaning::Unavailable, SourceErrorKind::Unavailable, "no valid response"),
             (Meaning::Denied, SourceErrorKind::Stream, "kinesis:GetRecords"),
-            (Meaning::Key, SourceErrorKind::Stream, "kms:Decrypt"),
+            (Meaning::Key, SourceErrorKind::Stream, "kms:Decrypt on it (KmsKeyArn grants"),
             (Meaning::Missing, SourceErrorKind::Stream, "set LEASEHOLD_STREAMS"),
             (Meaning::Invalid, SourceErrorKind::Shard, "Code: told"),
             (Meaning::Credentials, SourceErrorKind::Stream, "AWS_PROFILE"),
