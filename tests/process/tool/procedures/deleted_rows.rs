@@ -8,7 +8,7 @@ use leasehold_testkit::wait::until;
 use serde_json::{Value, json};
 
 use super::ledger;
-use super::page::Section;
+use super::page::{OMISSION, Section, fits};
 use super::parked::{assert_has, parking_in};
 use super::redrives::give_up_old_values;
 use super::site::Site;
@@ -79,7 +79,11 @@ async fn delete_under_a_run(site: &mut Site, loss: Loss, changes: Vec<Value>) ->
 
 /// The lines of the `log` that the page's search finds, oldest first.
 fn ended_leases(log: &str) -> Vec<Value> {
-    section().whole_step(2).assert_says(r#"--filter-pattern '{ $.event = "lease_ended" }'"#);
+    let step = section().whole_step(2).replace(SAMPLE_CHECKPOINT, OMISSION);
+    step.assert_says(r#"--filter-pattern '{ $.event = "lease_ended" }'"#);
+    let sample = step.lines().map(str::trim).find(|line| line.starts_with(OMISSION)).unwrap();
+    assert!(log.lines().any(|line| fits(sample, line)), "no line is like {sample}:\n{log}");
+
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     lines.filter(|line| line["event"] == "lease_ended").collect()
 }
@@ -87,7 +91,7 @@ fn ended_leases(log: &str) -> Vec<Value> {
 /// Step 2: the checkpoint of each shard that has lost its row.
 async fn find_lost_checkpoints(site: &Site, log: &str) -> Checkpoints {
     let step = section().whole_step(2);
-    let phrase = step.code_after("take the line that says");
+    let phrase = step.code_after("take the newest line that says");
     step.assert_says("but `status` shows no CHECKPOINT for it, take its newest line");
     let [status, _] = site.run("status --json", 0).await;
     let status: Value = serde_json::from_str(&status).unwrap();
@@ -96,7 +100,7 @@ async fn find_lost_checkpoints(site: &Site, log: &str) -> Checkpoints {
     let mut lost = Checkpoints::new();
     for shard in status["shards"].as_array().unwrap() {
         let mut own = lines.iter().filter(|line| line["shard"] == shard["shard"]);
-        let deletion = own.clone().find(|line| line.to_string().contains(phrase));
+        let deletion = own.clone().rfind(|line| line.to_string().contains(phrase));
         if deletion.is_some() || shard["checkpoint"].is_null() {
             let line = deletion.or(own.next_back()).expect(log);
             let checkpoint = line["checkpoint"].as_str().map(str::to_owned);

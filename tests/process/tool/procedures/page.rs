@@ -9,7 +9,7 @@ const TOOL: &str = "leasehold --function ";
 pub(in crate::tool) const OMISSION: &str = "…";
 
 /// Whether a printed `line` is the one that a page shows as `sample`.
-fn fits(sample: &str, line: &str) -> bool {
+pub(super) fn fits(sample: &str, line: &str) -> bool {
     let Some((start, rest)) = sample.split_once(OMISSION) else { return sample == line };
     let Some(line) = line.strip_prefix(start) else { return false };
     (0..=line.len()).filter_map(|at| line.get(at..)).any(|end| fits(rest, end))
