@@ -353,12 +353,12 @@ async fn with_matches_across_a_reshard(only_counts: bool) {
 
     let step = Section::of("alarms", "EverythingFilteredAlarm").whole_step(5);
     if only_counts {
-        step.assert_says("If your handler only counts or appends, confirm that warning.");
+        step.assert_says("If your handler only counts or appends, confirm the warning.");
         repair.resume(site).await;
         let log = site.tick().await;
         assert_totals(site, site.written().totals, &log);
     } else {
-        step.assert_says("only upserts or deletes, answer no, and follow [Replay]");
+        step.assert_says("only upserts or deletes, answer no. Follow [Replay]");
         site.rewind().await;
         site.tick().await;
         site.assert_replayed();
