@@ -79,7 +79,8 @@ async fn delete_under_a_run(site: &mut Site, loss: Loss, changes: Vec<Value>) ->
 
 /// The lines of the `log` that the page's search finds, oldest first.
 fn ended_leases(log: &str) -> Vec<Value> {
-    let step = section().whole_step(2).replace(SAMPLE_CHECKPOINT, OMISSION);
+    let step =
+        section().whole_step(2).replace(SAMPLE_CHECKPOINT, OMISSION).replace(SHARD, OMISSION);
     step.assert_says(r#"--filter-pattern '{ $.event = "lease_ended" }'"#);
     let sample = step.lines().map(str::trim).find(|line| line.starts_with(OMISSION)).unwrap();
     assert!(log.lines().any(|line| fits(sample, line)), "no line is like {sample}:\n{log}");
@@ -139,7 +140,7 @@ async fn set_the_positions(site: &Site, log: &str, lost_at: Timestamp) -> bool {
     let section = section();
     site.tick().await;
     section.assert_shows("status", &site.run("status", 0).await[0]);
-    section.assert_says("`resume` refuses until the shards have their positions again");
+    section.assert_says("`resume` refuses while a shard has no row");
     assert_has(&site.run("resume", 5).await[1], &["\"Deleted rows\""]);
 
     section.step(1).assert_says("Expect a warning that the stream is already paused");
