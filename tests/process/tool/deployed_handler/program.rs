@@ -152,8 +152,9 @@ fn serve(folder: PathBuf) -> ! {
             }
         }
     });
+    // With one worker, a handler that blocked a thread of this runtime would stop all timers.
     let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     runtime.unwrap().block_on(serving).unwrap();
     std::process::exit(0)
 }
