@@ -89,9 +89,12 @@ impl Survey {
         self.stored_lanes(shard)?.batch.map(|(size, _)| size)
     }
 
+    /// The failure of a lane that is ahead, also between an acquisition and the renewal that passes the failure on.
     pub(crate) fn lane_failure(&self, shard: &str) -> Option<&LaneFailure> {
         let row = self.row(shard).filter(|_| !self.is_finished(shard))?;
-        self.extras.get(shard)?.lane_failure.as_ref().filter(|it| it.is_valid_after(0, row))
+        let failure = self.extras.get(shard)?.lane_failure.as_ref()?;
+        let is_just_acquired = row.owner.is_some() && failure.is_valid_after(1, row);
+        (failure.is_valid_after(0, row) || is_just_acquired).then_some(failure)
     }
 }
 

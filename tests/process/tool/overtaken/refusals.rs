@@ -1,4 +1,5 @@
-//! What `redrive --replay` refuses before any change, and what it asks (§replay-follows-redrive).
+//! What `redrive --replay` refuses before any change, and what it asks (§replay-follows-redrive). The guard meets some
+//! of the same streams.
 
 use leasehold::time::{Clock, SystemClock};
 use leasehold_testkit::streams::{Options, Streams};
@@ -23,7 +24,9 @@ async fn settings_that_rule_a_replay_out() {
     stack.have_outage().await;
     assert_refused(&stack, "", "needs a paused stream").await;
     stack.run("pause", 0).await;
-    for option in ["--edit", "--unpark", "--out-of-order", "--include-mapping"] {
+    for option in
+        ["--edit", "--unpark", "--out-of-order", "--include-mapping", "--unconfirmed delete"]
+    {
         stack.run(&format!("redrive --apply --replay {option}"), 2).await;
     }
 
@@ -80,6 +83,52 @@ async fn recreated_stream() {
     stack.world.kinesis.delete_stream(STREAM).await;
     stack.world.kinesis.create_stream(STREAM, 2).await;
     assert_refused(&stack, "", "disabled or replaced").await;
+}
+
+/// `pause` refuses such a stream, so the guard must not ask for one.
+async fn guard_on_a_recreated_stream() {
+    let stack = Stack::with_bucket("guard-recreated").await;
+    stack.give_up(&["a=1"]).await;
+    tokio::time::sleep(secs(1)).await;
+    stack.world.kinesis.delete_stream(STREAM).await;
+    stack.world.kinesis.create_stream(STREAM, 2).await;
+
+    let error = stack.run("redrive --apply", 5).await;
+    assert_has(&error, "Repair without a replay");
+    assert!(!error.contains("pause --wait"), "{error}");
+    stack.assert_values(&[]);
+}
+
+/// The old table's rows are paused at the batch, but the reader has gone on in its new table.
+async fn guard_on_rows_that_the_reader_has_left(parks: bool) {
+    let mut stack = Stack::with_bucket(&format!("guard-left-{parks}")).await;
+    stack.set("LEASEHOLD_PARK_FAILING_KEYS", &parks.to_string());
+    stack.give_up(&["a=1"]).await;
+    stack.run("pause --wait", 0).await;
+    stack.export().await;
+    let variables = json!({ "LEASEHOLD_STREAMS": STREAM, "LEASEHOLD_TABLE": "newer" });
+    let arn = "arn:aws:lambda:us-east-1:123456789012:function:reader";
+    let tool = for_function_at(&stack.world, arn, variables).await;
+    stack.tool = tool.with("AWS_ENDPOINT_URL", stack.storage.url()).with("PATH", "/usr/bin:/bin");
+
+    let redrive =
+        format!("--function reader --table {TABLE} redrive --from {EXPORT} --apply --yes");
+    let error = stack.run(&format!("{redrive} -- tee delivered"), 5).await;
+    assert_has(&error, "does not go by the rows of these records");
+    assert!(!stack.folder.path().join("delivered").exists());
+
+    stack.run(&format!("{redrive} --out-of-order -- tee delivered"), 0).await;
+    assert_has(&stack.read("delivered"), "Records");
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn guard_relies_on_no_pause_that_the_reader_would_ignore() {
+    tokio::join!(
+        Box::pin(guard_on_a_recreated_stream()),
+        Box::pin(guard_on_rows_that_the_reader_has_left(false)),
+        Box::pin(guard_on_rows_that_the_reader_has_left(true)),
+    );
 }
 
 async fn disabled_stream() {

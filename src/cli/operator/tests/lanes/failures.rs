@@ -4,6 +4,7 @@ use super::*;
 use crate::cli::operator::backlog::waiting_record;
 use crate::cli::operator::blockage::blocking_records;
 use crate::handler::{Handled, each};
+use crate::lease::OwnerId;
 use crate::lease::blocked::BlockedBy;
 use crate::record::Aggregate;
 
@@ -99,6 +100,24 @@ async fn earliest_failure_is_shown_and_blocks_once_the_checkpoint_arrives() {
     let status = lanes.status().await;
     assert_eq!(status.blocked.unwrap().since, failure.blocked.since);
     assert!(status.lane_failure.is_none());
+}
+
+/// Otherwise `status` would take the handler's error for that of a failed run, and quote it to monitoring.
+#[seeded::test]
+async fn failure_is_shown_before_the_next_owners_first_renewal() {
+    let lanes = Lanes::new("orders", 10);
+    lanes.put_hot_key();
+    lanes.put("x", "bad");
+    lanes.run(20).await;
+
+    let context = &lanes.site.context;
+    let key = context.shard_key(&id(0));
+    let seen = lanes.site.survey().await.row(&id(0)).cloned();
+    let owner = OwnerId::unique("next");
+    context.store.acquire(&key, &owner, seen.as_ref(), None).await.unwrap();
+
+    let status = lanes.status().await;
+    assert!(status.owner.is_some() && status.lane_failure.is_some() && status.error.is_none());
 }
 
 #[seeded::test]
