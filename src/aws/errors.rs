@@ -4,6 +4,8 @@
 //! ambiguous codes. [`REACTIONS`] maps the [`Meaning`] and the [`CallKind`] to a [`Reaction`]. The messages for users
 //! are in each service's `fault.rs`.
 
+use crate::util::arn::Arn;
+
 /// The class of an error, independent of the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Meaning {
@@ -278,11 +280,9 @@ fn is_name_char(c: char) -> bool {
 }
 
 fn is_kms(word: &str) -> bool {
-    let mut parts = word.trim_end_matches(['.', ':']).split(':');
-    let service = match parts.next() {
-        Some("arn") => parts.nth(1),
-        first => first,
-    };
+    let word = word.trim_end_matches(['.', ':']);
+    // An action such as `kms:Decrypt` begins with its service.
+    let service = Arn::parse(word).map(Arn::service).or_else(|| word.split(':').next());
     service.is_some_and(|service| service.eq_ignore_ascii_case("kms"))
 }
 

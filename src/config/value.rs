@@ -7,6 +7,7 @@ use crate::source::{StreamName, is_name};
 use crate::subscription::READ_SHARE;
 use crate::time::{InvalidTime, Timestamp};
 use crate::util::account::is_account_id;
+use crate::util::arn::Arn;
 
 /// A record filter.
 pub(crate) fn filter(text: &str) -> Result<Filter, String> {
@@ -102,9 +103,13 @@ pub(super) fn role_arn(text: &str) -> Result<String, String> {
         let path = resource.strip_prefix("role/").unwrap_or_default();
         !path.is_empty() && path.bytes().all(|byte| byte.is_ascii_graphic())
     };
-    match text.splitn(6, ':').collect::<Vec<_>>()[..] {
-        ["arn", partition, "iam", "", account, resource]
-            if partition.starts_with("aws") && is_account_id(account) && is_role(resource) =>
+    match Arn::parse(text) {
+        Some(arn)
+            if arn.partition().starts_with("aws")
+                && arn.service() == "iam"
+                && arn.region().is_empty()
+                && is_account_id(arn.account())
+                && is_role(arn.resource()) =>
         {
             Ok(text.to_owned())
         }

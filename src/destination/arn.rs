@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::util::account::is_account_id;
+use crate::util::arn::Arn;
 
 /// An AWS service that can receive given-up batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -80,13 +81,8 @@ impl DestinationArn {
     /// If `text` does not name a queue, a topic or a bucket.
     pub fn parse(text: &str) -> Result<Self, InvalidDestination> {
         let arn = arn_of_url(text.trim()).unwrap_or_else(|| text.trim().to_owned());
-        let parts: Vec<&str> = arn.split(':').collect();
-        let service = match parts[..] {
-            ["arn", partition, service, region, account, name] if is_partition(partition) => {
-                service_of(service, region, account, name)
-            }
-            _ => None,
-        };
+        let service =
+            Arn::parse(&arn).filter(|arn| is_partition(arn.partition())).and_then(service_of);
         match service {
             Some(service) => Ok(Self { service, text: arn.into() }),
             None => Err(InvalidDestination::of_arn(text)),
@@ -114,12 +110,12 @@ impl DestinationArn {
 
     /// The queue's, topic's or bucket's name.
     pub fn name(&self) -> &str {
-        self.part(5)
+        self.parts().resource()
     }
 
     /// The region of the queue or topic. A bucket's ARN has no region.
     pub fn region(&self) -> Option<&str> {
-        Some(self.part(3)).filter(|region| !region.is_empty())
+        Some(self.parts().region()).filter(|region| !region.is_empty())
     }
 
     /// Whether it is a FIFO queue or topic.
@@ -129,18 +125,18 @@ impl DestinationArn {
 
     #[cfg(feature = "sqs")]
     pub(super) fn domain(&self) -> &'static str {
-        let known = DOMAINS.iter().find(|(partition, _)| *partition == self.part(1));
+        let known = DOMAINS.iter().find(|(partition, _)| *partition == self.parts().partition());
         known.map_or("amazonaws.com", |(_, domain)| domain)
     }
 
     #[cfg(feature = "sqs")]
     pub(super) fn account(&self) -> &str {
-        self.part(4)
+        self.parts().account()
     }
 
-    /// `parse` has checked that there are six parts.
-    fn part(&self, index: usize) -> &str {
-        self.text.split(':').nth(index).unwrap_or_default()
+    /// `parse` has checked that the text is an ARN.
+    fn parts(&self) -> Arn<'_> {
+        Arn::parse(&self.text).unwrap_or_default()
     }
 }
 
@@ -200,14 +196,17 @@ fn arn_of_url(url: &str) -> Option<String> {
 
 /// The service whose names these are. Lengths and characters are those of CreateQueue, CreateTopic
 /// and "Bucket naming rules".
-fn service_of(service: &str, region: &str, account: &str, name: &str) -> Option<Service> {
+fn service_of(arn: Arn<'_>) -> Option<Service> {
+    let region = arn.region();
+    let account = arn.account();
+    let name = arn.resource();
     let is_account = is_account_id(account);
     let is_region = is_of(region, 1..=32, b"-");
     let bare = name.strip_suffix(FIFO).unwrap_or(name);
     let is_queue_or_topic = |longest| name.len() <= longest && is_of(bare, 1..=longest, b"_-");
     let is_bucket =
         || !name.contains(|c: char| c.is_ascii_uppercase()) && is_of(name, 3..=63, b".-");
-    match service {
+    match arn.service() {
         "sqs" if is_account && is_region && is_queue_or_topic(80) => Some(Service::Sqs),
         "sns" if is_account && is_region && is_queue_or_topic(256) => Some(Service::Sns),
         "s3" if region.is_empty() && account.is_empty() && is_bucket() => Some(Service::S3),

@@ -12,6 +12,7 @@ use crate::lease::StreamRow;
 use crate::record::SequenceNumber;
 use crate::source::StreamName;
 use crate::time::Timestamp;
+use crate::util::arn::Arn;
 
 /// The value of `checkpoint`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +54,7 @@ enum KclItem<'a> {
 
 impl KclTable {
     pub(super) fn read(items: &[TableItem], stream: &StreamName, survey: &Survey) -> Self {
-        let account = survey.description.arn.split(':').nth(4);
+        let account = Arn::parse(&survey.description.arn).map(Arn::account);
         let kinds: Vec<_> =
             items.iter().map(|item| classify(item, stream.name(), account)).collect();
         let epoch_of = |kind: &KclItem<'_>| match kind {

@@ -12,6 +12,7 @@ use super::survey::Recreation;
 use super::{Exit, ToolError, in_region};
 use crate::lease::{Checkpoint, LeaseKey, row_of_item};
 use crate::time::Timestamp;
+use crate::util::arn::Arn;
 
 /// An item of any table.
 pub(crate) type TableItem = HashMap<String, AttributeValue>;
@@ -25,7 +26,7 @@ pub(crate) struct RawTable {
 impl RawTable {
     /// A table that is given by its name or its ARN. The SDK would use its own region even where the ARN names another.
     pub(crate) fn in_its_region(aws: &SdkConfig, name: &str) -> Self {
-        let region = name.strip_prefix("arn:").and_then(|rest| rest.split(':').nth(2));
+        let region = Arn::parse(name).map(Arn::region);
         let aws = in_region(aws, region.filter(|region| !region.is_empty()));
         Self { client: Client::new(&aws), name: name.to_owned() }
     }

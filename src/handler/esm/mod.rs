@@ -23,6 +23,7 @@ use crate::esm::{EventId, PAYLOAD_LIMIT, size_of};
 use crate::record::Record;
 use crate::source::StreamName;
 use crate::time::{Clock, SystemClock, Timestamp};
+use crate::util::arn::Arn;
 use crate::util::sync::lock;
 
 /// The time left that the context shows in a run without a deadline: Lambda's usual maximum.
@@ -201,7 +202,7 @@ fn event(batch: &Batch, records: &[Record]) -> KinesisEvent {
 
 fn entry(batch: &Batch, record: &Record) -> KinesisEventRecord {
     let mut entry = KinesisEventRecord::default();
-    entry.aws_region = Some(batch.stream_arn().split(':').nth(3).unwrap_or_default().to_owned());
+    entry.aws_region = Some(Arn::parse(batch.stream_arn()).map_or("", Arn::region).to_owned());
     entry.event_id = Some(EventId::new(batch.shard(), record).to_string());
     entry.event_name = Some("aws:kinesis:record".to_owned());
     entry.event_source = Some("aws:kinesis".to_owned());

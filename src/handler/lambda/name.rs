@@ -1,6 +1,7 @@
 //! Parses a function's name in the forms that Lambda accepts.
 
 use crate::util::account::is_account_id;
+use crate::util::arn::Arn;
 
 /// A function's name, partial ARN or ARN, optionally with an alias or a version.
 ///
@@ -73,10 +74,10 @@ impl<'a> FunctionName<'a> {
     /// The full ARN. Missing parts come from the client's `region` and from the stream's ARN, because a stream that is
     /// given by name is in the caller's account.
     pub(crate) fn arn(&self, region: Option<&str>, stream_arn: &str) -> Option<String> {
-        let of_stream = |part| stream_arn.split(':').nth(part).filter(|part| !part.is_empty());
-        let partition = self.partition.or_else(|| of_stream(1))?;
-        let region = self.region.or(region).or_else(|| of_stream(3))?;
-        let account = self.account.or_else(|| of_stream(4))?;
+        let stream = Arn::parse(stream_arn).filter(|arn| arn.is_regional());
+        let partition = self.partition.or(stream.map(Arn::partition))?;
+        let region = self.region.or(region).or(stream.map(Arn::region))?;
+        let account = self.account.or(stream.map(Arn::account))?;
         Some(format!("arn:{partition}:lambda:{region}:{account}:function:{}", self.local()))
     }
 }

@@ -8,6 +8,7 @@ use super::spool::Item;
 use crate::cli::operator::{Exit, ToolError};
 use crate::record::{Record, change};
 use crate::time::Timestamp;
+use crate::util::arn::Arn;
 
 /// What the inserts of one backfill have in common.
 pub(super) struct Inserts {
@@ -23,7 +24,7 @@ impl Inserts {
     pub(super) fn new(id: &str, stream_arn: &str, view_type: &str, position: Timestamp) -> Self {
         Self {
             id: id.to_owned(),
-            region: Value::from(stream_arn.split(':').nth(3).unwrap_or_default()).to_string(),
+            region: Value::from(Arn::parse(stream_arn).map_or("", Arn::region)).to_string(),
             view_type: Value::from(view_type).to_string(),
             // Before the position, so that every change that follows is newer than its item's insert.
             second: (position - Duration::from_secs(1)).as_millis().div_euclid(1_000),
