@@ -175,7 +175,7 @@ const DOMAINS: [(&str, &str); 7] = [
 
 /// The ARN that `s3://BUCKET` or a queue's URL stands for. Its parts are not validated.
 fn arn_of_url(url: &str) -> Option<String> {
-    let url = url.strip_suffix('/').unwrap_or(url);
+    let url = url.trim_suffix('/');
     if let Some(bucket) = url.strip_prefix("s3://") {
         return Some(format!("arn:aws:s3:::{bucket}"));
     }
@@ -202,7 +202,7 @@ fn service_of(arn: Arn<'_>) -> Option<Service> {
     let name = arn.resource();
     let is_account = is_account_id(account);
     let is_region = is_of(region, 1..=32, b"-");
-    let bare = name.strip_suffix(FIFO).unwrap_or(name);
+    let bare = name.trim_suffix(FIFO);
     let is_queue_or_topic = |longest| name.len() <= longest && is_of(bare, 1..=longest, b"_-");
     let is_bucket =
         || !name.contains(|c: char| c.is_ascii_uppercase()) && is_of(name, 3..=63, b".-");

@@ -8,6 +8,7 @@ use std::any::{Any, type_name};
 use std::cell::RefCell;
 use std::error::Error;
 use std::fmt::{self, Display, Write};
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 use super::causes::{Causes, first_line};
@@ -108,16 +109,8 @@ pub(super) fn find_by_formatting<E: Display + fmt::Debug>(error: &E) -> Option<D
         }
     }
 
-    /// Resets the probe, even if formatting panics.
-    struct ResetProbe;
-
-    impl Drop for ResetProbe {
-        fn drop(&mut self) {
-            PROBE.set(Probe::Off);
-        }
-    }
-
-    let _reset = ResetProbe;
+    // The probe must be reset even if formatting panics.
+    let _reset = DropGuard::new((), |()| PROBE.set(Probe::Off));
     PROBE.set(Probe::Searching);
     // With `{:#}`, wrappers such as `anyhow` include their sources.
     let _ = write!(DiscardText, "{error:#}");

@@ -81,7 +81,7 @@ impl Hosts {
     /// In the page's form, such as `ACCOUNT.ddb`.
     fn names(&self) -> BTreeSet<String> {
         let name = |host: &String| {
-            let name = host.strip_suffix(SUFFIX).unwrap_or(host);
+            let name = host.trim_suffix(SUFFIX);
             name.replace(ACCOUNT, "ACCOUNT").replace("my-bucket", "BUCKET")
         };
         self.0.lock().unwrap().iter().map(name).collect()

@@ -5,6 +5,7 @@
 //! running again, which makes a release safe.
 
 use std::future::poll_fn;
+use std::mem::DropGuard;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::task::Poll;
@@ -37,13 +38,14 @@ impl Gate {
         admitted.await
     }
 
-    fn enter(&self) -> Option<PollGuard<'_>> {
+    /// Counts a processor as being polled until the result is dropped, which also covers a panic.
+    fn enter(&self) -> Option<impl Drop> {
         let mut state = self.state();
         if state.is_shut {
             return None;
         }
         state.polling += 1;
-        Some(PollGuard(self))
+        Some(DropGuard::new(self, |gate| gate.state().polling -= 1))
     }
 
     /// Shuts the gate unless a processor is being polled, and so may be blocking its thread. Returns whether it is
@@ -61,15 +63,6 @@ impl Gate {
         let mut state = self.state();
         state.is_shut = true;
         state.polling > 0
-    }
-}
-
-/// Counts a processor as being polled until dropped, which also covers a panic.
-struct PollGuard<'a>(&'a Gate);
-
-impl Drop for PollGuard<'_> {
-    fn drop(&mut self) {
-        self.0.state().polling -= 1;
     }
 }
 

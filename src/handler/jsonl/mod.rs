@@ -5,6 +5,7 @@ mod shared;
 mod sink;
 
 use std::fmt;
+use std::mem::DropGuard;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
@@ -86,17 +87,6 @@ pub struct Jsonl {
     clock: SharedClock,
 }
 
-/// Sets the flag when it is dropped, unless the flag was taken out first.
-struct AbandonOnDrop<'a>(Option<&'a AtomicBool>);
-
-impl Drop for AbandonOnDrop<'_> {
-    fn drop(&mut self) {
-        if let Some(is_abandoned) = self.0 {
-            is_abandoned.store(true, Ordering::Relaxed);
-        }
-    }
-}
-
 impl Jsonl {
     /// Creates a handler that writes to `output`. A file is opened for the first batch, and created if missing. While
     /// it cannot be opened or written, batches fail without counting as attempts, and the error gives the remedy.
@@ -151,9 +141,10 @@ impl Handler for Jsonl {
                 (sink, appended)
             }));
             // Dropped before `writing`, so that the mark is set before the next batch can have the sink.
-            let mut abandon = AbandonOnDrop(Some(&self.is_abandoned));
+            let abandon =
+                DropGuard::new(&self.is_abandoned, |flag| flag.store(true, Ordering::Relaxed));
             let written = (&mut writing).await;
-            abandon.0.take();
+            DropGuard::dismiss(abandon);
             let (returned, appended) = written.map_err(|error| {
                 HandlerError::new(format!("the task that writes JSON lines ended early: {error}"))
             })?;

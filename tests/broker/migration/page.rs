@@ -30,7 +30,7 @@ fn section(page: &'static str, heading: &str) -> &'static str {
 /// A section's first code block in a language, without the indentation of its list item.
 fn block(section: &str, language: &str) -> String {
     let lines = between(section, &format!("```{language}\n"), "```").lines();
-    Vec::from_iter(lines.map(|line| line.strip_prefix("   ").unwrap_or(line))).join("\n")
+    Vec::from_iter(lines.map(|line| line.trim_prefix("   "))).join("\n")
 }
 
 /// The `StartAt` that a section deploys as it enables the schedule.

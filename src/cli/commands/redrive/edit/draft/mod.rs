@@ -188,7 +188,7 @@ fn lines_by_record(text: &str, count: usize) -> Result<Vec<SavedRecord<'_>>, Str
             }
             Some(number) => {
                 // An editor may strip the space of an empty line.
-                by_record[number - 1].lines.push(rest.strip_prefix(' ').unwrap_or(rest));
+                by_record[number - 1].lines.push(rest.trim_prefix(' '));
                 previous = number;
                 may_continue = true;
             }
