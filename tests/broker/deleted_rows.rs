@@ -438,7 +438,7 @@ async fn checkpoint_of_a_deleted_row_includes_the_progress_inside_an_aggregate()
     scene.stream.put(&shard, "key", packed.seal()).unwrap();
     let handler = each(|record| async move {
         if record.sub_sequence == Some(2) {
-            return Err(HandlerError::unavailable("not now").into());
+            return Err(HandlerError::unavailable("not now"));
         }
         Ok(())
     });

@@ -144,7 +144,7 @@ impl Work {
             Style::Each | Style::EachNaming => {
                 for (index, record) in batch.iter().enumerate() {
                     match (self.handle(record).await, style) {
-                        (Ok(()), _) => mark_done(&batch, index + 1),
+                        (Ok(()), _) => mark_done(batch, index + 1),
                         (Err(error), Style::Each) => return Err(error),
                         (Err(_), _) => return Ok(Handled::Failed(vec![record.sequence.clone()])),
                     }
@@ -165,7 +165,7 @@ impl Work {
                     if !bad.is_empty() {
                         return Ok(Handled::Failed(bad));
                     }
-                    mark_done(&batch, 3 * n + request.len());
+                    mark_done(batch, 3 * n + request.len());
                 }
                 Ok(Handled::All)
             }

@@ -88,7 +88,7 @@ impl SimulatedHandler {
                     let end = script.finished.min(start + STEP_RECORDS);
                     work(script.call_ms).await;
                     effect(start..end);
-                    mark_done(&batch, end);
+                    mark_done(batch, end);
                 }
                 if script.finished < batch.len() {
                     work(script.call_ms).await;

@@ -277,7 +277,7 @@ async fn an_abandoned_write_fails_other_calls_but_a_slow_one_does_not() {
     let scratch = Scratch::new();
     let jsonl = open(&scratch.file());
     let hanging = jsonl.sink.clone().lock_owned().await;
-    drop(AbandonOnDrop(Some(&jsonl.is_abandoned)));
+    jsonl.is_abandoned.store(true, Ordering::Relaxed);
     let error = jsonl.handle(batch([plain(1)])).await.unwrap_err();
     assert_eq!(error.kind(), FailureKind::NotTried);
     drop(hanging);

@@ -73,7 +73,7 @@ impl Stack {
     /// Makes the reader give a batch up to this destination in moto, at its first failure.
     pub(super) fn giving_up_to(mut self, destination: &str) -> Self {
         let moto = Moto::shared().url();
-        self.lambda.set("AWS_ENDPOINT_URL", &moto);
+        self.lambda.set("AWS_ENDPOINT_URL", moto);
         self.lambda.set("LEASEHOLD_ON_FAILURE", destination);
         self.lambda.set("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0);
         if destination.contains(":s3:") {
@@ -110,7 +110,7 @@ impl Stack {
     /// Writes the value 1 of each key, as one KPL aggregate.
     pub(super) async fn write_aggregate(&self, keys: &[&str]) {
         let add = |aggregate: Aggregate, key: &&str| {
-            aggregate.user(*key, json!({ "key": key, "value": 1 }).to_string())
+            aggregate.user(key, json!({ "key": key, "value": 1 }).to_string())
         };
         let aggregate = keys.iter().fold(Aggregate::default(), add);
         crate::processes::put(&self.world, &aggregate.seal()).await;

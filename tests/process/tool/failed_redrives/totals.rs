@@ -129,7 +129,7 @@ async fn fifo_queue_stops_at_first_and_at_late_marks_with_a_minimum() {
 
         let queue = queue(&format!("marked-{delivered}.fifo")).await;
         given_up(&incident.world, &queue.arn, &batches).await;
-        let incident = incident.with("AWS_ENDPOINT_URL_SQS", &Moto::shared().url());
+        let incident = incident.with("AWS_ENDPOINT_URL_SQS", Moto::shared().url());
         let refusal =
             incident.run(&format!("leasehold redrive --from {} --apply", queue.arn), 5).await;
         assert!(refusal.contains(total), "{refusal}");

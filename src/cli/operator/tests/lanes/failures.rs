@@ -112,9 +112,9 @@ async fn failure_is_shown_before_the_next_owners_first_renewal() {
 
     let context = &lanes.site.context;
     let key = context.shard_key(&id(0));
-    let seen = lanes.site.survey().await.row(&id(0)).cloned();
+    let seen = lanes.row().await;
     let owner = OwnerId::unique("next");
-    context.store.acquire(&key, &owner, seen.as_ref(), None).await.unwrap();
+    context.store.acquire(&key, &owner, Some(&seen), None).await.unwrap();
 
     let status = lanes.status().await;
     assert!(status.owner.is_some() && status.lane_failure.is_some() && status.error.is_none());
