@@ -33,7 +33,7 @@ pub(super) fn lost(patterns: &[Node], findings: &[Vec<Finding>], view: &StreamVi
             }
         }
         Some(format!(
-            "eventName lists {event}, but every {event} would be dropped: {}; only if the handler needs no {event}, \
+            "eventName lists {event}, but every {event} would be dropped: {}. Only if the handler needs no {event}, \
              take it off the list",
             reason?
         ))

@@ -94,7 +94,7 @@ async fn clean_void_windows(
     for shard in survey.void_windows() {
         let what = format!("the unused window in the row of {shard}");
         if apply && !remove_void_window(context, shard).await? {
-            report(format!("keep    {what}: the row keeps changing; pause the stream first"));
+            report(format!("keep    {what}: the row keeps changing. Pause the stream first"));
             continue;
         }
         let line = format!("delete  {what}");

@@ -22,8 +22,8 @@ pub(crate) async fn require_no_unfinished_switch(
         // `--unpark` needs its own pause, and cannot take over that of the reset.
         let can_unpark = false;
         let after_stop = format!(
-            "if it has stopped, {}. The redrive must come first, because the reset FORGETS any parked keys. Only \
-             then run it again",
+            "if it has stopped, {}. The redrive must come first, because the reset FORGETS any parked keys. After \
+             the redrive, run that reset again",
             redrive_step(can_unpark)
         );
         ["if that reset is still running, let it finish".to_owned(), after_stop]

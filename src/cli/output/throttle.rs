@@ -21,7 +21,7 @@ pub(in crate::cli) fn smaller_batch(
 ///
 /// It names no size, because a spent quota throttles even a small batch, and a needlessly low size slows the reader for good.
 pub(in crate::cli) const SMALLER_READER_BATCH: &str = "a retry repeats the whole batch. If the handler makes a \
-                                                       request for each record, its dependency may never accept that \
-                                                       many at once. In that case, deploy a BatchSize \
-                                                       (LEASEHOLD_BATCH_SIZE) that it does accept, and wait for the \
-                                                       next run; otherwise raise the dependency's limit";
+                                                       request for each record, and its dependency never accepts that \
+                                                       many at once, deploy a BatchSize (LEASEHOLD_BATCH_SIZE) that \
+                                                       it does accept. Then wait for the next run. Otherwise \
+                                                       raise the dependency's limit";

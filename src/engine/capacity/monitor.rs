@@ -94,7 +94,7 @@ fn warn(memory_mb: u32, bottleneck: Bottleneck) {
                 needed_mb,
                 needed_batch_size = batch_size,
                 "CPU is the limit: this run uses {percent} % of what {memory_mb} MB give it, so records \
-                 are read late; {remedy}"
+                 are read late. To keep up, {remedy}"
             );
         }
         Bottleneck::Memory { needed_mb } => tracing::warn!(

@@ -262,7 +262,7 @@ fn by_reasons(call: &Call<'_>, writes: &Writes, reasons: &[CancellationReason]) 
                  cancelled {call} ({code})"
             ),
             CancelReason::Throttled => format!(
-                "{action} was throttled: raise the capacity of {}; that cancelled {call} ({code}: {message})",
+                "{action} was throttled: raise the capacity of {}. That cancelled {call} ({code}: {message})",
                 table_or_indexes(table.unwrap_or(call.table), message)
             ),
             CancelReason::Invalid | CancelReason::TooLarge => {

@@ -50,7 +50,7 @@ async fn the_handlers_function_is_said_to_be_no_reader() {
 async fn a_missing_lease_table_leads_to_the_runbook() {
     let world = world(1).await;
     let advice =
-        "check --table, --region and --profile; if it was deleted, do not just create it again";
+        "check --table, --region and --profile. If it was deleted, do not just create it again";
     Tool::of(&world).fails("status --table lost", 3, advice).await;
 }
 

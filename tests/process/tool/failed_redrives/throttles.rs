@@ -33,7 +33,7 @@ async fn throttled_shard_catches_up_with_the_advised_batch_size() {
         assert!(!shard.incident.applied().await.contains(&4));
 
         assert!(!advice.contains(|c: char| c.is_ascii_digit()), "{advice}");
-        assert!(advice.ends_with("otherwise raise the dependency's limit"), "{advice}");
+        assert!(advice.ends_with("Otherwise raise the dependency's limit"), "{advice}");
         let incident = shard.incident.with("LEASEHOLD_BATCH_SIZE", "3");
         let reader = incident.reader().await;
         let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));

@@ -228,7 +228,7 @@ fn advice_for_marks() {
             kind: ErrorKind::Marked,
             state: StateAtFailure { rest: saved(), marked: 3, ..begun() },
             expected: "
-                help: if you are not sure, deliver the marked records again with `leasehold redrive --from kept --apply --unconfirmed apply`; a handler that adds may then count them twice, and a handler that overwrites may end with OLD values
+                help: if you are not sure, deliver the marked records again with `leasehold redrive --from kept --apply --unconfirmed apply`. A handler that adds may then count them twice, and a handler that overwrites may end with OLD values
                 help: only if the real handler has had ALL marked records, in every batch, pass over them with `leasehold redrive --from kept --apply --unconfirmed delete`",
         },
         Case {
@@ -237,7 +237,7 @@ fn advice_for_marks() {
             kind: ErrorKind::Marked,
             state: StateAtFailure::default(),
             expected: "
-                help: if you are not sure, deliver the marked records again with `leasehold redrive --edit --apply --unconfirmed apply`; a handler that adds may then count them twice, and a handler that overwrites may end with OLD values
+                help: if you are not sure, deliver the marked records again with `leasehold redrive --edit --apply --unconfirmed apply`. A handler that adds may then count them twice, and a handler that overwrites may end with OLD values
                 help: only if the real handler has had ALL marked records, in every batch, pass over them with `leasehold redrive --edit --apply --unconfirmed delete`",
         },
         // With transactions, the tool would refuse `--edit` beside `--unconfirmed`.
@@ -247,7 +247,7 @@ fn advice_for_marks() {
             kind: ErrorKind::Marked,
             state: StateAtFailure::default(),
             expected: "
-                help: if you are not sure, deliver the marked records again with `leasehold redrive --apply --unconfirmed apply`; a handler that adds may then count them twice, and a handler that overwrites may end with OLD values
+                help: if you are not sure, deliver the marked records again with `leasehold redrive --apply --unconfirmed apply`. A handler that adds may then count them twice, and a handler that overwrites may end with OLD values
                 help: only if the real handler has had ALL marked records, in every batch, pass over them with `leasehold redrive --apply --unconfirmed delete`",
         },
         Case {

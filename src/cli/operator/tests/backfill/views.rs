@@ -76,7 +76,11 @@ fn with_outbox() -> Orders {
 async fn an_emptied_outbox_is_refused_until_it_is_accepted() {
     let mut orders = with_outbox();
     for _ in 0..2 {
-        assert_fails(orders.backfill().await, Exit::Refused, "this command with --force;");
+        assert_fails(
+            orders.backfill().await,
+            Exit::Refused,
+            "this command with --force. Otherwise",
+        );
     }
     assert!(!orders.has_noted("is empty"));
     orders.settings.accepts_emptied_tables = true;

@@ -110,11 +110,10 @@ async fn failure_is_shown_before_the_next_owners_first_renewal() {
     lanes.put("x", "bad");
     lanes.run(20).await;
 
-    let context = &lanes.site.context;
-    let key = context.shard_key(&id(0));
+    let key = lanes.site.key(0);
     let seen = lanes.row().await;
     let owner = OwnerId::unique("next");
-    context.store.acquire(&key, &owner, Some(&seen), None).await.unwrap();
+    lanes.site.table.acquire(&key, &owner, Some(&seen), None).await.unwrap();
 
     let status = lanes.status().await;
     assert!(status.owner.is_some() && status.lane_failure.is_some() && status.error.is_none());
