@@ -9,6 +9,9 @@ use super::*;
 const LIMIT: [(&str, &str); 2] =
     [("LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS", "600"), ("LEASEHOLD_ON_FAILURE", "discard")];
 
+/// Two hours and a minute. The stream's clock has whole seconds, so exactly two hours could print as 1h59m.
+const PAUSED_SECONDS: i64 = 2 * 3_600 + 60;
+
 const WARNING: &str = "are DISCARDED unhandled, and orders is 2h0";
 
 /// A stream that was paused two hours ago, after its first record.
@@ -42,7 +45,7 @@ impl LongPause {
         };
         world.kinesis_proxy.rule(Rule::on("GetRecords").change_reply(backdate_records));
         edit_row(&world, STREAM, [("opened_at", hours_ago(3))]).await;
-        let position = [("checkpoint", checkpoint), ("checkpoint_at", hours_ago(2))];
+        let position = [("checkpoint", checkpoint), ("checkpoint_at", seconds_ago(PAUSED_SECONDS))];
         edit_row(&world, &row_key(SHARD), position).await;
 
         let tool = LIMIT.iter().fold(Tool::of(&world), |tool, (name, it)| tool.with(name, it));
@@ -94,7 +97,7 @@ async fn one_question_covers_all_paused_streams() {
     let LongPause { world, tool, .. } = LongPause::start().await;
     for stream in ["clicks", "views"] {
         world.kinesis.create_stream(stream, 1).await;
-        edit_row(&world, stream, [("opened_at", hours_ago(2))]).await;
+        edit_row(&world, stream, [("opened_at", seconds_ago(PAUSED_SECONDS))]).await;
     }
     let tool = tool.with("LEASEHOLD_STREAMS", "orders,clicks,views");
     tool.ok("pause clicks").await;
