@@ -89,7 +89,7 @@ async fn check_fails_while_an_unreadable_record_would_block_its_shard() {
     let tool = filtering(&world).with("AWS_ENDPOINT_URL_SQS", sqs).with(START_AT, "trim_horizon");
     put(&world, SALE.as_bytes()).await;
     let sequence = put(&world, MALFORMED.as_bytes()).await;
-    let blocks = format!("record {sequence} of {SHARD} would block its shard: the filter cannot");
+    let blocks = format!("Record {sequence} of {SHARD} would block its shard: the filter cannot");
     for options in ["", "--on-failure discard"] {
         assert_has(&check(&tool, options, 2).await, &["matches 1 of 2", &blocks]);
     }
