@@ -118,7 +118,7 @@ async fn finish_a_reset(stops_at: Rule) {
     shop.site.notices(RESET).await;
     shop.site.tick().await;
     assert_eq!(shop.total().await, 345);
-    assert_has(&refusal, &["may have deleted the checkpoints", "run it again"]);
+    assert_has(&refusal, &["may have deleted the checkpoints", "run that reset again"]);
 }
 
 #[tokio::test]

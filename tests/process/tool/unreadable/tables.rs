@@ -92,7 +92,7 @@ async fn wrong_key_loses_no_change() {
 async fn listed_kind_is_kept_by_the_other_image() {
     let advised = &format!(r#"{{{ALL},"$or":[{{{NEW}}},{{{OLD}}}]}}"#);
     let arrived = [(NEW, "OldImage"), (OLD, "NewImage")].map(async |(condition, other)| {
-        let advice = format!("add an $or with the same condition on {other};");
+        let advice = format!("add an $or with the same condition on {other}. Only if");
         corrected(BOTH, &format!("{{{ALL},{condition}}}"), &advice, advised).await
     });
     assert_eq!(join_all(arrived).await, ["INSERT a, MODIFY a, REMOVE a"; 2]);
@@ -102,7 +102,7 @@ async fn listed_kind_is_kept_by_the_other_image() {
 async fn listed_kind_is_kept_whole_if_the_stream_lacks_the_other_image() {
     let advised = &format!(r#"{{{ALL},"$or":[{{{NEW}}},{{"eventName":["REMOVE"]}}]}}"#);
     let wrong = [format!("{{{ALL},{NEW}}}"), format!(r#"{{{ALL},"$or":[{{{NEW}}},{{{OLD}}}]}}"#)];
-    let advice = r#"add an $or with {"eventName": ["REMOVE"]};"#;
+    let advice = r#"add an $or with {"eventName": ["REMOVE"]}. Only if"#;
     let arrived = wrong.iter().map(|it| corrected("NEW_IMAGE", it, advice, advised));
     assert_eq!(join_all(arrived).await, ["INSERT a, MODIFY a, REMOVE a, REMOVE b"; 2]);
 }
