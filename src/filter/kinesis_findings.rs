@@ -41,7 +41,7 @@ fn describe(name: &str, field: Metadata) -> String {
         None => "a string, so its values need quotes".to_owned(),
     };
     format!(
-        "a filter pattern on {name} can never match, because the {name} of a Kinesis record is always {actual}; \
-         to match a field of the payload, write {{\"data\": {{\"{name}\": […]}}}}"
+        "a filter pattern on {name} can never match, because the {name} of a Kinesis record is always {actual}. \
+         To match a field of the payload, write {{\"data\": {{\"{name}\": […]}}}}"
     )
 }

@@ -68,12 +68,12 @@ fn obstacle(
             }
         };
         return Some(format!(
-            "it has no {image}, so a pattern on that can never match it; to keep it, add an $or with {alternative}"
+            "it has no {image}, so a pattern on that can never match it. To keep it, add an $or with {alternative}"
         ));
     }
     if event != "REMOVE" && needs_identity(pattern) {
         return Some(format!(
-            "it has no userIdentity, so a pattern on that can never match it; to keep it, add an $or with {all_of_kind}"
+            "it has no userIdentity, so a pattern on that can never match it. To keep it, add an $or with {all_of_kind}"
         ));
     }
     findings.iter().find(|it| it.is_certain()).map(|it| it.text.clone())

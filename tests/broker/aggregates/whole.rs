@@ -144,7 +144,7 @@ async fn parked_aggregates_are_to_be_repaired_first() {
     let parked = Edit::Set(["a".to_owned()].into());
     scene.table.edit(&shard, Change { parked, ..Change::default() }).await;
     let error = run(&scene, parking(&letters)).await.unwrap_err();
-    assert!(error.contains("pause, and repair any parked keys; then set Deaggregate"), "{error}");
+    assert!(error.contains("pause, and repair any parked keys. Then set Deaggregate"), "{error}");
     assert_eq!(scene.table.row(&shard).await.parked, Some(["a".to_owned()].into()));
 
     scene.table.edit(&shard, Change { parked: Edit::Remove, ..Change::default() }).await;

@@ -19,7 +19,7 @@ async fn a_refusal_between_pause_and_resume_mentions_the_pause() {
     }
     tool.ok("pause --wait").await;
     for line in refused {
-        tool.fails(line, 3, "; the stream stays PAUSED until `leasehold resume`").await;
+        tool.fails(line, 3, "\n  note: the stream stays PAUSED until `leasehold resume`").await;
     }
 }
 
@@ -29,7 +29,7 @@ async fn a_reset_that_must_choose_a_stream_mentions_the_pause_of_all() {
     world.kinesis.create_stream("clicks", 1).await;
     let tool = Tool::of(&world).with("LEASEHOLD_STREAMS", format!("{STREAM},clicks"));
     tool.ok("pause --wait").await;
-    let refusal = "with --stream; 2 streams stay PAUSED until `leasehold resume`";
+    let refusal = "with --stream\n  note: 2 streams stay PAUSED until `leasehold resume`";
     tool.fails("reset --to trim_horizon --apply", 2, refusal).await;
 }
 

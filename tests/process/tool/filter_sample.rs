@@ -201,7 +201,7 @@ async fn aggregates_are_sampled_as_the_reader_would_see_them() {
 
     assert_has(
         &check(&tool, "", 2).await,
-        &["block their shards: pause, and repair any parked keys; then set Deaggregate"],
+        &["block their shards. First pause, and repair any parked keys. Then set Deaggregate"],
     );
     assert_has(&check(&choosing(true), "", 0).await, &["matches 1 of 2 records"]);
     let printed = check(&choosing(false), "", 0).await;

@@ -126,7 +126,7 @@ async fn interrupted_put_reports_its_count() {
 
     let output = within("its end", process.wait_with_output()).await.unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(error, "leasehold: interrupted; stopped after putting 1 record\n");
+    assert_eq!(error, "leasehold: interrupted\n  note: stopped after putting 1 record\n");
     assert_eq!(output.status.code(), Some(1));
 }
 

@@ -100,16 +100,15 @@ fn file_name(id: &str) -> String {
 /// The bytes that this user may still write in a directory.
 pub(crate) fn free_bytes(directory: &Path) -> Result<u64, ToolError> {
     let found = rustix::fs::statvfs(directory).map_err(|error| {
-        ToolError::new(
-            Exit::Usage,
-            format!("cannot use {directory:?} for the spool: {error}; see --spool"),
-        )
+        ToolError::new(Exit::Usage, format!("cannot use {directory:?} for the spool: {error}"))
+            .help("see --spool")
     })?;
     Ok(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
 fn failed(path: &Path, error: &dyn std::error::Error) -> ToolError {
-    ToolError::new(Exit::Failed, format!("cannot use the spool {path:?}: {error}; see --spool"))
+    ToolError::new(Exit::Failed, format!("cannot use the spool {path:?}: {error}"))
+        .help("see --spool")
 }
 
 impl Spool {
