@@ -1,4 +1,4 @@
-# The measurements behind `make bench NAME=…`. docs/internals/measurements.md has their methods and results.
+# The measurements behind `make bench NAME=…`. docs/internals/measurements.md has the results on which the manual relies.
 
 BENCHES := read transactions conflicts backfill repairs takeover capacity archive otel calls
 .PHONY: $(BENCHES:%=bench-%)
