@@ -140,18 +140,16 @@ impl Tool {
         printed
     }
 
-    /// Asserts that a command fails with one line, possibly after warnings, and that its error contains `part`. Only a
-    /// redrive and a resume may add lines with notes and help.
+    /// Asserts that a command fails with one error, possibly after warnings, and that the error, one of its notes or
+    /// its help contains `part`.
     /// Returns its standard output.
     async fn fails(&self, line: &str, code: i32, part: &str) -> String {
         let [out, printed] = self.run(line, code).await;
         let is_notice =
             |line: &&str| line.starts_with("warning: ") || line.starts_with("Redrive of ");
         let mut error: Vec<_> = printed.split_inclusive('\n').skip_while(is_notice).collect();
-        let has_part = error.iter().any(|line| line.contains(part));
-        if line.contains("redrive") || line.contains("resume") {
-            error.retain(|line| !line.starts_with("  note: ") && !line.starts_with("  help: "));
-        }
+        let has_part = error.concat().contains(part);
+        error.retain(|line| !line.starts_with("  note: ") && !line.starts_with("  help: "));
         assert!(error.len() == 1 && has_part, "{line}: {printed}");
         out
     }

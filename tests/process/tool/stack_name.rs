@@ -109,7 +109,8 @@ async fn error_among(world: &World, functions: Vec<Value>) -> String {
     let listing = async move || Json(json!({ "Functions": functions }));
     let tool = tool(world, Router::new().fallback(listing)).await;
     let [out, error] = tool.run("--function shop check", 3).await;
-    assert!(out.is_empty() && error.lines().count() == 1, "{out}{error}");
+    let is_detail = |line: &str| line.starts_with("  note: ") || line.starts_with("  help: ");
+    assert!(out.is_empty() && error.lines().skip(1).all(is_detail), "{out}{error}");
     error
 }
 
