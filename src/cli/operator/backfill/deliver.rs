@@ -67,13 +67,14 @@ fn filled_table(action: &TransactWriteItem) -> Option<&String> {
 ///
 /// A repeat would deliver the spool's copy of a corrected item. So would a restart within the `margin`, because it
 /// undoes the correction.
-fn failing_item(keys: &str, why: &str, margin: Duration) -> String {
-    format!(
-        "the handler fails on the item {keys}: {why}. If the handler is wrong, correct the handler and repeat this \
-         command, without emptying the view. If the item is wrong, correct it in the table, wait for over {} s \
-         (--margin), empty the view and add --restart",
-        margin.as_secs_f64()
-    )
+fn failing_item(keys: &str, why: &str, margin: Duration) -> ToolError {
+    ToolError::new(Exit::Failed, format!("the handler fails on the item {keys}: {why}"))
+        .help("if the handler is wrong, correct the handler and repeat this command, without emptying the view")
+        .help(format!(
+            "if the item is wrong, correct it in the table, wait for over {} s (--margin), empty the view and add \
+             --restart",
+            margin.as_secs_f64()
+        ))
 }
 
 impl Backfill<'_> {
@@ -151,8 +152,8 @@ impl Backfill<'_> {
                 Some(Halt::Interrupted) => {
                     return Err(match failed_alone.take() {
                         Some((index, why)) if index == outcomes.len() => {
-                            let text = failing_item(&items[index].keys, &why, settings.margin);
-                            ToolError::interrupted().note(text)
+                            let failure = failing_item(&items[index].keys, &why, settings.margin);
+                            ToolError::interrupted().followed_by(failure)
                         }
                         _ => ToolError::interrupted(),
                     });
@@ -160,8 +161,7 @@ impl Backfill<'_> {
                 Some(Halt::Error(error)) => return Err(error),
                 Some(Halt::Failed(problem)) => {
                     let keys = &items[outcomes.len()].keys;
-                    let text = failing_item(keys, problem.root_error(), settings.margin);
-                    return Err(ToolError::new(Exit::Failed, text));
+                    return Err(failing_item(keys, problem.root_error(), settings.margin));
                 }
             }
         }
