@@ -36,7 +36,7 @@ fn one_batch_with_a_bad_item() -> Orders {
 #[seeded::test]
 async fn a_rejected_item_stops_the_backfill_until_the_handler_is_fixed() {
     let orders = one_batch_with_a_bad_item();
-    assert_fails(orders.backfill().await, Exit::Failed, &format!("the item {BAD_ITEM}. If"));
+    assert_fails(orders.backfill().await, Exit::Failed, &format!("the item {BAD_ITEM}; if"));
     let retried = orders.notes.lock().unwrap()[0].0.elapsed();
     assert!(retried.abs_diff(RETRY_TIME) < secs(30), "{retried:?}");
     assert!(!orders.bank.counts().is_empty() && !orders.bank.has("+12:0"));
