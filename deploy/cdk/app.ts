@@ -24,8 +24,6 @@ const handler = new lambda.Function(stack, "Handler", {
 const source = new LeaseholdEventSource(stream, {
   startingPosition: lambda.StartingPosition.LATEST,
   onFailure: new SqsDlq(failed),
-  retryAttempts: 5,
-  bisectBatchOnError: true,
   alarmTopic: alarms,
   // Only in a checkout: the package holds both files.
   reader: { templateFile: "../../template.yaml", code: stack.node.getContext("code") },

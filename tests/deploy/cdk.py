@@ -54,7 +54,7 @@ class Synthesized(unittest.TestCase):
         known = {"StreamName": "orders", "StreamArn": arn("kinesis", "stream/orders"), "TargetFunctionName": "handle",
                  "OnFailure": arn("sqs", "failed"), "AlarmTopicArn": arn("sns", "alarms")}
         self.assertCountEqual([key for key, value in given.items() if not isinstance(value, str)], known)
-        self.assertEqual(Stack(**given | known).environment["LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS"], "5")
+        self.assertEqual(Stack(**given | known).environment["LEASEHOLD_TARGET_TIMEOUT_MS"], "10000")
 
     def test_the_library(self):
         subprocess.run(["node", "--test", "dist/library.test.js"], cwd=ROOT / "deploy/cdk", check=True, timeout=900)

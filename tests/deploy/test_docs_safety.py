@@ -32,14 +32,13 @@ class Copied(unittest.TestCase):
         for name in "docs/deploy.md", "examples/rust-handler/template/README.md", "tools/dist/readme.py":
             self.assertEqual(re.findall(r"SAM.*? (1\.\d+) or newer", read(name)), ["1.165"], name)
 
-    def test_a_first_example_with_a_retry_limit_also_bisects_and_notifies(self):
-        for folder, language, settings in [
-            ("terraform", "hcl", ("maximum_retry_attempts", "bisect_batch_on_function_error = true", "alarm_topic")),
-            ("cdk", "ts", ("retryAttempts", "bisectBatchOnError: true", "alarmTopic")),
-        ]:
+    def test_a_first_example_sets_no_limit_and_notifies(self):
+        """With a retry or age limit, a short outage gives good records up."""
+        for folder, language, alarm_topic in ("terraform", "hcl", "alarm_topic_arn"), ("cdk", "ts", "alarmTopic"):
             page = read(f"deploy/{folder}/README.md")
             example = page.partition(f"```{language}\n")[2].partition("```")[0]
-            self.assertEqual([setting for setting in settings if setting not in example], [], folder)
+            self.assertIn(alarm_topic, example)
+            self.assertNotRegex(example, r"(?i)retry_?attempts|record_?age")
             self.assertIn("(../../docs/production.md)", page)
 
     def test_a_run_with_checkpoints_appends_to_its_output(self):
