@@ -18,6 +18,7 @@ mod failed_redrives;
 mod failing_lanes;
 mod filter_sample;
 mod filters;
+mod fixture;
 mod health;
 mod import;
 mod input;
