@@ -2,8 +2,8 @@
 
 The key is the record's id. A hash of the whole event would differ after a hand-over, because `fencingToken` does.
 
-Set `BisectBatchOnFunctionError=true`, with or without a retry limit. Otherwise a bad record keeps the batch's good
-records unfinished, and their effect repeats when their ids expire.
+Keep the stack's default `BisectBatchOnFunctionError=true`, with or without a retry limit. Otherwise a bad record keeps
+the batch's good records unfinished, and their effect repeats when their ids expire.
 """
 
 import os
