@@ -1,0 +1,1 @@
+//! A stream's row disappears between two runs.

@@ -1,0 +1,1 @@
+//! The real function and the tool after a change of the namespace.
