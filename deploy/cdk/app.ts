@@ -15,7 +15,7 @@ const failed = new sqs.Queue(stack, "Failed", { retentionPeriod: Duration.days(1
 // Subscribe to this topic, or the alarms notify nobody.
 const alarms = new sns.Topic(stack, "Alarms");
 const handler = new lambda.Function(stack, "Handler", {
-  runtime: lambda.Runtime.PYTHON_3_13,
+  runtime: lambda.Runtime.PYTHON_3_14,
   handler: "index.handler",
   code: lambda.Code.fromInline("def handler(event, context): print(len(event['Records']), 'records')"),
   timeout: Duration.seconds(10),

@@ -43,7 +43,7 @@ function newStack(scope: Stage = newApp()): Stack {
 
 function newHandler(stack: Stack, timeout?: Duration): lambda.Function {
   const code = lambda.Code.fromInline("def handler(event, context): pass");
-  return new lambda.Function(stack, "Handler", { runtime: lambda.Runtime.PYTHON_3_13, handler: "index.handler", code, timeout });
+  return new lambda.Function(stack, "Handler", { runtime: lambda.Runtime.PYTHON_3_14, handler: "index.handler", code, timeout });
 }
 
 function connect(

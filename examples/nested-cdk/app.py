@@ -12,7 +12,7 @@ for name, account in ACCOUNTS.items():
     handler = aws_lambda.Function(
         stack,
         "Handler",
-        runtime=aws_lambda.Runtime.PYTHON_3_13,
+        runtime=aws_lambda.Runtime.PYTHON_3_14,
         handler="index.handler",
         code=aws_lambda.Code.from_inline("def handler(event, context): print(len(event['Records']), 'records')"),
         timeout=Duration.seconds(30),

@@ -77,6 +77,10 @@ class AppTest(unittest.TestCase):
 class OldestVersion(AppTest):
     version = OLDEST
 
+    def setUp(self):
+        # This version of the CDK is older than the runtime of the example's handler, which the library does not use.
+        self.app = self.app.replace("PYTHON_3_14", "PYTHON_3_13")
+
     def test_the_example_is_synthesized(self):
         errors, templates = self.synthesize()
         self.assertEqual((errors, len(templates)), ("", 2))

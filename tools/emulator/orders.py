@@ -27,7 +27,7 @@ def create_target(emulator: Emulator, name: str, source: Path) -> None:
     role = emulator.client("iam").create_role(RoleName=name, AssumeRolePolicyDocument=policy)["Role"]
     emulator.client("lambda").create_function(
         FunctionName=name,
-        Runtime="python3.13",
+        Runtime="python3.14",
         Handler="app.handler",
         Timeout=TARGET_TIMEOUT_SECONDS,
         Role=role["Arn"],

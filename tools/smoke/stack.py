@@ -159,7 +159,7 @@ def create_helpers(cloud, name, outputs, code):
     copied["Environment"] = {"Variables": balanced(original["Environment"]["Variables"])}
     helpers = {
         "doomed": (copied, {"bootstrap": DOOMED, "shard-processor": code}),
-        "target": ({"Runtime": "python3.13", "Handler": "target.handler", "Timeout": TARGET_TIMEOUT,
+        "target": ({"Runtime": "python3.14", "Handler": "target.handler", "Timeout": TARGET_TIMEOUT,
                     "Architectures": original["Architectures"], "MemorySize": int(original["MemorySize"]),
                     "Environment": {"Variables": {"TOTALS": f"{name}-totals"}}},
                    {"target.py": Path(__file__).with_name("target.py").read_text()}),
