@@ -28,6 +28,7 @@ project=${PWD##*/}
 case $project in
     order-counts) example=$BINARIES/examples/rust-handler ;;
     order-archive) example=$BINARIES/examples/archive ;;
+    balances) example=$BINARIES/examples/payments ;;
     order_counts)
         # Any edit makes a bad release: the ready-made reader fails each run, because this stack names no handler.
         example=$BINARIES/examples/rust-handler
