@@ -12,6 +12,7 @@ mod consent;
 mod consumption;
 mod denials;
 mod deployed_handler;
+mod destinations;
 mod dynamodb;
 mod emptied_table;
 mod encrypted_queue;
