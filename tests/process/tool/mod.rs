@@ -29,6 +29,7 @@ mod iterator_age;
 mod lanes;
 mod left_calls;
 mod many_invalid;
+mod next_steps;
 mod other_reader;
 mod outage;
 mod overtaken;
