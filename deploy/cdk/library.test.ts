@@ -90,7 +90,7 @@ test("the mapping's props become parameters, and another account's stream keeps 
     parallelizationFactor: 3,
     maxRecordAge: Duration.hours(1),
     reader: { onFailure: "discard" },
-    bisectBatchOnError: true,
+    bisectBatchOnError: false,
     enabled: false,
     filters: [lambda.FilterCriteria.filter({ data: { type: lambda.FilterRule.isEqual("buy") } })],
   };
@@ -105,7 +105,7 @@ test("the mapping's props become parameters, and another account's stream keeps 
     MaximumBatchingWindowInSeconds: "2",
     ParallelizationFactor: "3",
     MaximumRecordAgeInSeconds: "3600",
-    BisectBatchOnFunctionError: "true",
+    BisectBatchOnFunctionError: "false",
     ScheduleState: "DISABLED",
     Filter: JSON.stringify({ Filters: [{ Pattern: '{"data":{"type":["buy"]}}' }] }),
     OnFailure: "discard",

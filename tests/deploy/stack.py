@@ -195,7 +195,7 @@ CHANGES = [
     {"OnFailureKmsKeyArn": arn("kms", "key/of-the-queue")},
     {"MaximumRetryAttempts": 2},
     {"MaximumRecordAgeInSeconds": 3600},
-    {"BisectBatchOnFunctionError": "true"},
+    {"BisectBatchOnFunctionError": "false"},
     {"ParkFailingKeys": "true", "MaximumRecordAgeInSeconds": -1},
     {"ReportBatchItemFailures": "false"},
     {"StreamArn": f"{arn('kinesis', 'stream/orders')},{arn('kinesis', 'stream/refunds')}"},

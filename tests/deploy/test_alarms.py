@@ -264,7 +264,7 @@ class Notifications(unittest.TestCase):
 
     def test_a_wrong_filter_is_corrected_in_a_pause(self):
         description = Stack(Filter=ALL_CHANGED["Filter"]).resources["EverythingFilteredAlarm"]["AlarmDescription"]
-        self.assertRegex(description, 'pause --wait` before you deploy.*"EverythingFilteredAlarm"')
+        self.assertRegex(description, 'pause --wait` before you change the filter.*"EverythingFilteredAlarm"')
 
     def test_without_recovery_notices_only_a_raised_alarm_notifies(self):
         stack = Stack(AlarmTopicArn=arn("sns", "alarms"), Filter=ALL_CHANGED["Filter"], NotifyOnRecovery="false")

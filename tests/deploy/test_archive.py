@@ -42,7 +42,7 @@ def edited_by(script, template):
 
 def overrides(text):
     """The parameters of the page's deployment that has `text`."""
-    words = command(text).partition("--parameter-overrides")[2].replace("$bucket", BUCKET)
+    words = command(text).partition("--parameter-overrides")[2]
     return dict(word.split("=", 1) for word in shlex.split(words))
 
 
@@ -53,7 +53,7 @@ def deployed(template, **given):
 
 def new_stack():
     template = edited_by(command("resources.yaml"), project.stack(SOURCE, NAME))
-    return deployed(template, **overrides("OnFailure="))
+    return deployed(template, **manual.assignments(command("OnFailure=").replace("$bucket", BUCKET)))
 
 
 def lifecycle_rules():

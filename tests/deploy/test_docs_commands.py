@@ -10,7 +10,7 @@ from pathlib import Path
 from unittest import mock
 
 import printed
-from stack import ROOT
+from stack import PARAMETERS, ROOT, Stack
 from test_docs_names import flags_by_command, needs_tool, tool_help
 
 PAGES = printed.pages()
@@ -19,6 +19,11 @@ HANDLER_STACKS = {"python-counts", "orders-handler", "sales-totals", "nested-exa
 ZSH = ("zsh", "-fi")
 BASH = ("bash", "--norc")
 STUBS = ("make", "cargo", "sam", "aws", "leasehold")
+QUEUE = "arn:aws:sqs:eu-west-1:111122223333:orders-failed"
+# What the pages' earlier commands have stored in the shell.
+VARIABLES = {"$topic": "arn:aws:sns:eu-west-1:111122223333:alarms", "$bucket": "archive"}
+# A name or a value that the reader replaces, such as `Name=value` or `Namespace=NEW`.
+PLACEHOLDER = re.compile(r"(?i:name|value)|(?!ENABLED|DISABLED)[A-Z_]{3,}(\.\.\.)?")
 # It records its region and arguments, and fails if one of them is $FAILING.
 RECORDER = """#!/bin/sh
 { printf '%s\\t' "$AWS_REGION,$AWS_DEFAULT_REGION" "${0##*/}" "$@"; echo; } >>"$HOME/calls"
@@ -62,6 +67,14 @@ def deployments_without_a_folder(text):
     sections = re.split(r"^##+ .+", text, flags=re.M)
     openings = ((it, " ".join(it.partition("sam deploy --")[0].split())) for it in sections)
     return [it for section, start in openings if not NAMES_A_FOLDER.search(start) for it in reader_deployments(section)]
+
+
+def changes(text):
+    """The parameters of each `set` on a page, in a block or in the prose."""
+    shown = printed.block_commands(text) + re.findall(r"`((?:leasehold [^`]+ )?set [^`]+)`", text)
+    for variable, value in VARIABLES.items():
+        shown = [command.replace(variable, value) for command in shown]
+    return [given for command in shown if (given := printed.manual.assignments(command))]
 
 
 def running_commands_with_a_successor(text):
@@ -230,6 +243,23 @@ class Deployments(unittest.TestCase):
         }.items():
             with self.subTest(text):
                 self.assertEqual([ignores_saved_parameters(it) for it in reader_deployments(text)], expected)
+
+
+class Changes(unittest.TestCase):
+    def test_the_template_accepts_each_set(self):
+        found = [(name, given) for name, text in PAGES.items() for given in changes(text)]
+        self.assertLessEqual({"README.md", "docs/production.md", "docs/guides/networks.md"}, dict(found).keys())
+        for page, given in found:
+            with self.subTest(page=page, given=given):
+                named = {name: value for name, value in given.items() if not PLACEHOLDER.fullmatch(name)}
+                self.assertLessEqual(named.keys(), PARAMETERS.keys())
+                values = {name: value for name, value in named.items() if not PLACEHOLDER.fullmatch(value)}
+                # The pages add a limit only to a stack that has a destination.
+                Stack(**{"OnFailure": QUEUE} | values)
+
+    def test_a_set_is_read_as_a_shell_passes_it(self):
+        block = "```sh\nleasehold --function a set --wait A='b c' \\\n  D= &&\n  aws --e f=g\n```\n"
+        self.assertEqual(changes(f"{block}Run `set H=i`, or `set --wait`."), [{"A": "b c", "D": ""}, {"H": "i"}])
 
 
 @unittest.skipUnless(shutil.which("zsh"), "zsh is not installed")

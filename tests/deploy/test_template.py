@@ -27,10 +27,11 @@ class Parameters(unittest.TestCase):
                     found.add(setting)
         self.assertEqual(found, settings)
 
-    def test_the_defaults_are_those_of_the_function_but_for_the_relay_and_its_runs(self):
+    def test_the_defaults_are_those_of_the_function_but_for_the_relay_its_runs_and_bisecting(self):
         different = {name for name, value in Stack().environment.items() if SETTINGS.get(name, value) != value}
         required = "STREAMS", "TABLE", "HANDLER", "TARGET_TIMEOUT_MS"
-        self.assertEqual(different, {f"LEASEHOLD_{name}" for name in (*required, "RELAY_MS", "MAX_RUNS")})
+        chosen = "RELAY_MS", "MAX_RUNS", "BISECT_BATCH_ON_FUNCTION_ERROR"
+        self.assertEqual(different, {f"LEASEHOLD_{name}" for name in (*required, *chosen)})
 
     def test_each_parameter_has_an_effect(self):
         advice = "ALL_CHANGED (first set) must have each parameter of template.yaml (second set): edit CHANGES in tests/deploy/stack.py"

@@ -157,8 +157,8 @@ class Bundle(unittest.TestCase):
             payloads = runs.put_records(self.emulator, "order")
 
             step = block_with(self.bundle / "docs/deploy.md", "pause --wait")
-            for wrong, status in ("--no-such-option", 2), ("TargetFunctionName=orders-hnadler", 3):
-                self.paste(step.replace("TargetFunctionName=orders-handler", wrong), status)
+            for wrong in "--no-such-option", "TargetFunctionName=orders-hnadler":
+                self.paste(step.replace("TargetFunctionName=orders-handler", wrong), status=2)
                 self.assertEqual(self.catch_up("paused"), [])
             self.paste(step)
             self.assertCountEqual(self.catch_up(), payloads)

@@ -7,12 +7,10 @@ import json
 import os
 import re
 
-import yaml
-
 import production
 import release
 import runs
-from emulator import ACCOUNT, ROOT, manual
+from emulator import ROOT, manual
 from tutorial import Tutorial
 from upgrade_template import PROJECT, rendered
 
@@ -34,7 +32,9 @@ def command(page, text):
 
 
 FIRST_DEPLOYMENT = command("docs/deploy.md", "StartAt=latest").replace("StartAt=latest", UNSCHEDULED)
-CHANGE = command("docs/deploy.md", "BatchSize=500")
+NEW_CODE = command("docs/deploy.md", 'CAPABILITY_IAM --parameter-overrides ""')
+# SAM fails if a deployment changes nothing.
+CHANGE = NEW_CODE.replace('""', "BatchSize=500")
 UPGRADE = command("docs/upgrading.md", f"--stack-name {READER}")
 
 
@@ -51,7 +51,7 @@ class Deployments(Tutorial):
 
     def assert_a_clone_needs_a_build(self, stack):
         """A clone differs from this folder by what git ignores."""
-        self.aws.step("change a parameter without a build")
+        self.aws.step("deploy without a build")
         change = CHANGE.replace(READER, stack)
         before = self.function(stack)["CodeSha256"]
         parameters = self.parameters(stack)
@@ -84,11 +84,11 @@ class Checkout(Deployments):
             first = self.parameters(READER)
 
             self.aws.step("go to production")
-            settings = production.ALWAYS + production.ADDS + production.PROTECTION
-            settings = settings.replace(production.PAGES_ACCOUNT, ACCOUNT)
-            (self.checkout / "production.yaml").write_text(settings, "utf-8")
-            self.shell.run(command(production.PAGE, "sam deploy").replace(STACK, READER))
-            expected = first | {name: str(value) for name, value in yaml.safe_load(settings).items()}
+            expected = dict(first)
+            for shown in production.ALWAYS, production.ADDS, production.PROTECTION:
+                change = production.for_stack(shown, READER)
+                self.shell.run(change)
+                expected |= manual.assignments(change)
             self.assertEqual(self.parameters(READER), expected)
 
             self.aws.step("upgrade, and add a tag")
@@ -122,7 +122,7 @@ class Checkout(Deployments):
             self.shell.run(deployment)
             self.assert_delivers()
 
-            self.aws.step("change a parameter in a handler function's project")
+            self.aws.step("deploy in a handler function's project")
             self.shell.run(f"cp -R examples/python-counts .. && (cd ../python-counts && {CHANGE})")
             resources = self.aws.client("cloudformation").describe_stack_resources(StackName=READER)["StackResources"]
             self.assertNotIn("LeaseTable", [resource["LogicalResourceId"] for resource in resources])

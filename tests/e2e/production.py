@@ -1,9 +1,7 @@
-"""Takes a tutorial's running stack to production, with the parameters and the command of docs/production.md."""
+"""Takes a tutorial's running stack to production, with the commands of docs/production.md."""
 
 import io
 import json
-import re
-import shlex
 import zipfile
 from collections import Counter
 
@@ -13,8 +11,13 @@ PAGE = "docs/production.md"
 PAGES_ACCOUNT = "111122223333"
 PAGES_STACK = "order-counts"
 BAD_ORDER = '{"product":"tea","quantity":"two"}'
-SETTINGS = re.findall(r"```yaml\n(.+?)```", (ROOT / PAGE).read_text("utf-8"), re.S)
-ALWAYS, ADDS, OVERWRITES, RETRY_LIMIT, PROTECTION = SETTINGS
+COMMANDS = [command for block in manual.blocks((ROOT / PAGE).read_text("utf-8")) for command in block]
+ALWAYS, ADDS, OVERWRITES, RETRY_LIMIT, PROTECTION = filter(manual.assignments, COMMANDS)
+
+
+def for_stack(command, stack):
+    """The page's command, with the emulator's account and this stack's name."""
+    return command.replace(PAGES_ACCOUNT, ACCOUNT).replace(PAGES_STACK, stack)
 
 
 class Update:
@@ -42,12 +45,12 @@ class Update:
         self.aws.client("lambda").update_function_code(FunctionName=function, ZipFile=code.getvalue())
         self.has_copy = True
 
-    def deploy_while_orders_arrive(self):
+    def change_while_orders_arrive(self):
         self.aws.step(f"{self.stack}: go to production while orders arrive")
         self.test.assertEqual(self.totals(), self.expected)
         # Only the Rust handler reports a bad order as invalid, so that the reader gives it up without a limit.
-        limit = "" if self.stack == PAGES_STACK else RETRY_LIMIT
-        self.deploy(ALWAYS + ADDS + limit + PROTECTION)
+        limit = [] if self.stack == PAGES_STACK else [RETRY_LIMIT]
+        self.change(ALWAYS, ADDS, *limit, PROTECTION)
 
         self.test.assertEqual(self.aws.outputs(self.stack), self.outputs)
         alarms = self.aws.client("cloudwatch").describe_alarms(AlarmNamePrefix=self.stack)["MetricAlarms"]
@@ -62,15 +65,17 @@ class Update:
             for command in manual.block_with(PAGE, "Cargo.toml"):
                 self.shell.run(command)
         # Without retries, the Python handler's bad orders are parked a minute sooner.
-        self.deploy(ALWAYS + OVERWRITES + "MaximumRetryAttempts: 0\n")
+        self.change(f"{OVERWRITES} MaximumRetryAttempts=0")
 
-    def deploy(self, parameters):
+    def change(self, *commands):
+        """Types these `set` commands while orders arrive, and waits until a run has all the new values."""
         earlier = self.take_overs()
-        self.shell.run(f"printf %s {shlex.quote(parameters.replace(PAGES_ACCOUNT, ACCOUNT))} >production.yaml")
-        [deploy] = manual.block_with(PAGE, "sam deploy")
-        self.shell.run(deploy.replace(PAGES_STACK, self.stack), meanwhile=lambda: self.order("tea"))
+        for command in commands:
+            self.shell.run(for_stack(command, self.stack), meanwhile=lambda: self.order("tea"))
         self.tick()
         self.order_until_the_new_run_takes_over(earlier)
+        # That may have been the run of a tick between two commands.
+        self.shell.run(f"leasehold --function {self.stack} set --wait")
         self.assert_exact_totals()
 
     def give_up_a_bad_order(self):

@@ -29,6 +29,26 @@ def catch_up(emulator, function, reason="caught_up"):
     return orders.delivered(emulator)[earlier:]
 
 
+def tick_after_a_change(emulator, stack):
+    """Returns a probe that starts a run once the reader has changed. That saves `set --wait` the wait for a tick."""
+    functions = emulator.client("lambda")
+    reader = emulator.outputs(stack)["FunctionName"]
+
+    def variables():
+        return functions.get_function_configuration(FunctionName=reader)["Environment"]["Variables"]
+
+    before = variables()
+    has_ticked = False
+
+    def probe():
+        nonlocal has_ticked
+        if not has_ticked and variables() != before:
+            functions.invoke(FunctionName=reader, InvocationType="Event")
+            has_ticked = True
+
+    return probe
+
+
 def have_checkpoints(emulator, tool):
     """For each shard, whether it has a checkpoint. `tool` is the command line before `status`."""
     # The tool may first say which function it has found.

@@ -36,8 +36,8 @@ class Terminal:
         self.state = logs / f"terminal-{next(NUMBERS)}.sh"
         self.state.write_text(f"cd {shlex.quote(str(folder))}\n", "utf-8")
 
-    def follow(self, step):
-        printed = self.run(step.command)
+    def follow(self, step, meanwhile=lambda: None):
+        printed = self.run(step.command, meanwhile)
         if not step.is_shown_in(printed):
             raise mismatch(step, printed)
         return printed

@@ -1,6 +1,8 @@
 """The DynamoDB guide's stack on a table that already has items."""
 
-from emulator import manual, orders
+import re
+
+from emulator import ROOT, manual, orders
 from scenario import Scenario
 
 
@@ -26,6 +28,8 @@ class Backfill(Scenario):
 
             emulator.step("enable the schedule, and read the changes since")
             orders.put_order(emulator, "o-new", "carol", 7)
-            emulator.run(f"{deploy} ScheduleState=ENABLED")
+            guide = (ROOT / orders.TABLE_GUIDE).read_text("utf-8")
+            [enable] = re.findall(r"`(leasehold [^`]+ ScheduleState=ENABLED)`", guide)
+            emulator.run(enable)
             emulator.wait_for("carol's total", lambda: "carol" in orders.totals(emulator))
             self.assertEqual(orders.totals(emulator), {"alice": 990, "bob": 525, "carol": 7})

@@ -5,11 +5,12 @@ The stack is the deployment guide's, with a dead-letter queue and without transa
 """
 
 import json
+import re
 import time
 from pathlib import Path
 
-from emulator import orders
-from on_call import INCIDENT_SECTIONS, OnCall
+from emulator import manual, orders
+from on_call import INCIDENT_SECTIONS, OUTAGE_WITH_A_LIMIT, OnCall
 from scenario import Scenario
 from terminal import PROMPT, REPEAT_SECONDS, Terminal
 
@@ -18,7 +19,11 @@ HANDLER_SOURCE = Path(__file__).with_name("unreliable_handler.py")
 # `status` says BEHIND above 5 minutes. The rest allows for the time that the backlog took to put.
 BACKLOG_AGE_SECONDS = 5 * 60 + 15
 # The slow handler needs minutes for these, one at a time, so that `status` cannot miss the lag.
-BACKLOG = [f"sugar={price}" for price in range(40)]
+# Each has its own key, because lanes would not help with a single hot key.
+BACKLOG_PRICES = {f"sugar-{kind}": "1" for kind in range(40)}
+BACKLOG = [f"{product}={price}" for product, price in BACKLOG_PRICES.items()]
+# The figures in the diagnosis of a lag, with their units.
+FIGURE = re.compile(r"(\d+[dhms])+\b|\d+( records?)?")
 
 
 class Incidents(Scenario):
@@ -58,13 +63,12 @@ class Incidents(Scenario):
         self.aws.step("raise and lower the handler's timeout")
         section = "handlers#the-handlers-timeout"
         old_owner = self.aws.wait_for("a held shard", self.owner, poll_seconds=REPEAT_SECONDS)
-        self.operator.follow(section, through="sam deploy")
+        [raising] = self.operator.take(section, through="TargetTimeoutMs")
+        of_the_reader, of_the_handler = map(manual.Step, raising.command.split(" && "))
+        self.operator.type(of_the_reader)
         self.assertEqual(self.timeouts(), {"reader": 60, "handler": 30})
-
-        self.tick()
-        self.aws.wait_for("a new owner", lambda: self.owner() not in (None, old_owner), poll_seconds=REPEAT_SECONDS)
-        self.assertNotIn(old_owner[:8], self.operator.follow(section, through="status"))
-        self.operator.follow(section, through="update-function-configuration")
+        self.assertNotEqual(self.owner(), old_owner, "the old run still assumes the old timeout")
+        self.operator.type(of_the_handler)
         self.assertEqual(self.timeouts(), {"reader": 60, "handler": 60})
 
         self.operator.follow(section, through="update-function-configuration")
@@ -105,16 +109,15 @@ class Incidents(Scenario):
         self.set_the_handlers_condition("down")
         self.put("coffee=4")
 
-        self.operator.follow(section, through="status")
-        self.operator.follow(section, through="pause")
+        self.assertIn("retry limit: 1; age limit: none", self.operator.follow(section))
+        repairing = OnCall(self.aws, self.shell, orders.STREAM_STACK, [OUTAGE_WITH_A_LIMIT])
+        # runbook.py types the redrives for other handlers.
+        pause, _unpark, _out_of_order, replay, resume = repairing.take(OUTAGE_WITH_A_LIMIT)
+        self.operator.type(pause)
         self.set_the_handlers_condition("healthy")
-        printed = self.operator.follow("repairs#an-outage-with-an-age-limit-or-discard")
-        parameters = dict(line.split() for line in printed.splitlines())
-        self.assertEqual(parameters, {"OnFailure": self.queue, "MaximumRecordAgeInSeconds": "-1"})
 
-        refusal = self.operator.follow(section, through="redrive", exit_code=5)
+        refusal = self.operator.type(manual.Step(f"{TOOL} redrive --apply"), exit_code=5)
         self.assertEqual(self.prices()["tea"], "3")
-        replay, resume = self.operator.take(section)
         self.assertIn(f"`{replay.command}`", refusal)
         self.assertNotIn(PROMPT, self.operator.type(replay))
         self.assertEqual(self.prices()["tea"], "2", "the redrive brings the old price back until the replay")
@@ -123,7 +126,7 @@ class Incidents(Scenario):
         self.operator.type(resume)
         self.tick()
         self.aws.wait_for("the waiting record", lambda: "coffee=4" in self.received())
-        self.assertEqual(self.prices(), {"sugar": "39", "milk": "1", "tea": "3", "coffee": "4"})
+        self.assertEqual(self.prices(), BACKLOG_PRICES | {"milk": "1", "tea": "3", "coffee": "4"})
         self.wait_until_healthy()
 
     def repair_an_overtaken_price(self) -> None:
@@ -135,7 +138,7 @@ class Incidents(Scenario):
 
         self.aws.wait_for("the newer price again", lambda: "tea=6" in self.received()[earlier:])
         self.assertEqual(self.received()[earlier], "tea=5")
-        self.assertEqual(self.prices(), {"sugar": "39", "milk": "1", "tea": "6", "coffee": "4"})
+        self.assertEqual(self.prices(), BACKLOG_PRICES | {"milk": "1", "tea": "6", "coffee": "4"})
         self.wait_until_healthy()
 
     def give_up_and_overtake(self, price: str, newer: str) -> None:
@@ -155,14 +158,20 @@ class Incidents(Scenario):
         self.shell.run(f"{TOOL} resume")
         self.tick()
 
-        self.operator.follow("operations#the-reader-is-falling-behind")
+        status, adding_lanes = self.operator.take("operations#the-reader-is-falling-behind")
+        self.operator.type(manual.Step(status.command, [FIGURE.sub(manual.OMISSION, it) for it in status.output]))
         self.assert_the_health_check_gives(6)
 
+        # The handler stays slow until the lanes have the shard, so that they begin in the middle of the backlog.
+        self.operator.type(adding_lanes)
         self.set_the_handlers_condition("healthy")
         self.wait_until_healthy()
-        self.aws.wait_for("the last record", lambda: "tea=6" in self.received()[earlier:])
-        later_prices = ["milk=1", "tea=2", "tea=3", "coffee=4", "tea=5", "tea=6"]
-        self.assertEqual(self.received()[earlier:], BACKLOG + later_prices)
+
+        replayed = [*BACKLOG, "milk=1", "tea=2", "tea=3", "coffee=4", "tea=5", "tea=6"]
+        self.aws.wait_for("every record", lambda: set(replayed) <= set(self.received()[earlier:]))
+        received = self.received()[earlier:]
+        self.assertCountEqual(received, replayed)
+        self.assertEqual([it for it in received if it.startswith("tea=")], ["tea=2", "tea=3", "tea=5", "tea=6"])
 
     def assert_the_health_check_gives(self, exit_code: int) -> None:
         self.assertEqual(self.health_check(), exit_code)

@@ -34,7 +34,7 @@ class PythonTutorial(Tutorial):
         stack.keep_a_copy("python-counts")
         runbook = Runbook(self, stack)
         runbook.follow_before_production()
-        stack.deploy_while_orders_arrive()
+        stack.change_while_orders_arrive()
         runbook.follow_in_production()
         self.clean_up(page, shell, stack)
 

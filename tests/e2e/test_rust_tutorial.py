@@ -60,7 +60,7 @@ class RustTutorial(Tutorial):
         stack = production.Update(self, shell, "order-counts", totals={"coffee": 5, "tea": 7})
         runbook = Runbook(self, stack)
         runbook.follow_before_production()
-        stack.deploy_while_orders_arrive()
+        stack.change_while_orders_arrive()
         runbook.follow_in_production()
         self.clean_up(page, shell, stack)
 

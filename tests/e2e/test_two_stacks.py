@@ -78,9 +78,11 @@ class TwoStacks(Scenario):
 
     def change_a_parameter(self, emulator):
         emulator.step("change a parameter, and read it back")
-        deploy, read = manual.block_with(orders.STREAM_GUIDE, "BatchSize=500")
-        emulator.run(deploy)
-        self.assertEqual(emulator.run(read).strip(), "500")
+        guide = manual.transcripts((ROOT / orders.STREAM_GUIDE).read_text("utf-8"))
+        [change] = (step for block in guide for step in block if "BatchSize=500" in step.command)
+        self.assertEqual(manual.block_with("README.md", " set "), [change.command])
+        self.assertTrue(change.is_shown_in(emulator.run(change.command)))
+        self.assertIn("BatchSize=500", emulator.run(f"leasehold --function {orders.STREAM_STACK} set").splitlines())
         [failures] = manual.block_with(orders.STREAM_GUIDE, "describe-stack-events")
         self.assertEqual(emulator.run(failures).strip(), "")
 

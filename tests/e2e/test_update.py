@@ -32,18 +32,18 @@ class Update(Scenario):
 
     def add_the_function(self, emulator):
         emulator.step("go from the trial to the function")
-        emulator.run("\n".join(manual.block_with("docs/deploy.md", 'HandlerSetting=""')))
+        emulator.run("\n".join(manual.block_with("docs/deploy.md", "HandlerSetting=")))
         emulator.run("leasehold put orders --data first")
         self.assertEqual(emulator.wait_for("the first record", lambda: orders.delivered(emulator)), ["first"])
 
     def deploy_without_a_build(self, emulator):
-        emulator.step("fail to change a parameter from a checkout without a build")
+        emulator.step("fail to deploy from a checkout without a build")
         clone = emulator.folder / "clone"
         clone.mkdir()
         for name in "template.yaml", "samconfig.yml":
             shutil.copy(ROOT / name, clone)
-        change, _ = manual.block_with("docs/deploy.md", "BatchSize=500")
-        self.assertIn("Template file not found", emulator.run(f"cd clone\n! {change}"))
+        [deploy] = manual.block_with("docs/deploy.md", 'CAPABILITY_IAM --parameter-overrides ""')
+        self.assertIn("Template file not found", emulator.run(f"cd clone\n! {deploy}"))
 
     def change_a_parameter(self, emulator):
         emulator.step("change the target, and let the next tick take over")

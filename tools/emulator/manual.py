@@ -1,6 +1,8 @@
 """Takes commands from the README and the guides, so that what runs is what users read."""
 
+import itertools
 import re
+import shlex
 import textwrap
 from dataclasses import dataclass, field
 
@@ -10,6 +12,8 @@ BLOCK = re.compile(r"^ *```(sh|console)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 CONTINUATIONS = ("\\", "&&", "|")
 PROMPT = "$ "
 OMISSION = "…"
+# Prose leaves out the tool's name and its options.
+SET = re.compile(r"(?:^|\bleasehold --function \S+ )set (.+)")
 
 
 @dataclass
@@ -58,3 +62,12 @@ def block_with(page: str, text: str) -> list[str]:
     if len(found) != 1:
         raise EmulatorError(f"{page} has {len(found)} shell blocks with `{text}` instead of one: update the caller")
     return found[0]
+
+
+def assignments(command: str) -> dict[str, str]:
+    """The parameters that a command gives to `leasehold set`, as a shell passes them. Empty for any other command."""
+    found = SET.search(command)
+    if not found:
+        return {}
+    words = itertools.takewhile(lambda word: word != "&&", shlex.split(found[1]))
+    return dict(word.split("=", 1) for word in words if "=" in word)

@@ -33,15 +33,16 @@ fn block(section: &str, language: &str) -> String {
     Vec::from_iter(lines.map(|line| line.trim_prefix("   "))).join("\n")
 }
 
-/// The `StartAt` that a section deploys as it enables the schedule.
+/// The `StartAt` that a section sets as it enables the schedule.
 fn start_of(section: &str) -> &str {
-    between(section, "--parameter-overrides StartAt=", " ScheduleState=ENABLED")
+    between(section, "set --wait StartAt=", " ScheduleState=ENABLED")
 }
 
 /// Every filter on the pages.
 pub fn filters() -> impl Iterator<Item = &'static str> {
     let lines = PAGES.into_iter().flat_map(str::lines);
-    lines.filter(|line| line.contains("Filter: '")).map(|line| between(line, "'", "'"))
+    let has_filter = |line: &&str| line.contains("Filter: '") || line.contains("Filter='");
+    lines.filter(has_filter).map(|line| between(line, "'", "'"))
 }
 
 /// Asserts that a page in `docs` has these words, wherever its lines break.
@@ -105,10 +106,10 @@ impl Cut {
         let at = Timestamp::from_secs(between(&guard, "T = ", " ").parse().unwrap());
         assert_eq!(between(&guard, "# ", "\n").parse::<Timestamp>().unwrap(), at);
 
-        // The file's other parameters name the stream and the handler, which the test supplies.
-        let file = block(steps, "yaml");
-        let deaggregate = between(&file, "Deaggregate: \"", "\"").to_owned();
-        let mut filter = between(&file, "Filter: '", "'").to_owned();
+        // The stack's other parameters name the stream and the handler, which the test supplies.
+        let command = block(steps, "sh");
+        let deaggregate = between(&command, "Deaggregate=", " ").to_owned();
+        let mut filter = between(&command, "Filter='", "'").to_owned();
         if source == Source::Table {
             let field = between(steps, "For a table, the filter's field is `", "`");
             filter = filter.replace("approximateArrivalTimestamp", field);
