@@ -72,9 +72,8 @@ const SETTINGS: &[SettingDoc] = &[
         "NAMESPACE",
         "a name",
         Unset,
-        "Keeps this reader's rows apart from those of other applications that share the lease table. **If you change \
-         the namespace, the reader [starts afresh](deploy.md#change-the-namespace-or-the-table),** and can skip \
-         records.",
+        "Keeps this reader's rows apart from those of other applications that share the lease table. The checkpoints \
+         stay with the old namespace, so [a change needs a `reset` first](deploy.md#change-the-namespace-or-the-table).",
     ),
     text(
         "STREAM_ROLE_ARN",
@@ -93,8 +92,9 @@ const SETTINGS: &[SettingDoc] = &[
         "START_AT",
         "`latest`, `trim_horizon` (or `earliest`), a [time](#times)",
         Is("latest"),
-        "Where the reader starts in a shard that has no checkpoint. With tumbling windows, a time is rounded down to \
-         the start of its window. A time is rejected if it is more than a minute ahead of the service's clock.",
+        "Where the reader starts in a shard that has no checkpoint. `latest` does not move a shard that a run has \
+         already started. With tumbling windows, a time is rounded down to the start of its window. A time is rejected \
+         if it is more than a minute ahead of the service's clock.",
     ),
     text(
         "UNTIL",
