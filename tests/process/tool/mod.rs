@@ -10,6 +10,7 @@ mod causes;
 mod changed_namespace;
 mod consent;
 mod consumption;
+mod corrections;
 mod denials;
 mod deployed_handler;
 mod destinations;

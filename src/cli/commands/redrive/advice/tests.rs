@@ -285,7 +285,7 @@ fn advice_for_the_order_of_records() {
             expected: r#"
                 help: if the handler only counts or appends, or ignores old records, run `leasehold redrive --edit --apply --unpark --out-of-order`
                 help: if the records are valid, and the handler only upserts or deletes by partition key and stores no ids of handled records, run `leasehold redrive --apply --replay`; after `resume`, all shards repeat their records since 2023-11-14T22:13:20.123Z
-                help: for any other handler, follow "Repair without a replay" in docs/repairs.md
+                help: if a record is malformed, or for any other handler, follow "Repair without a replay" in docs/repairs.md
                 help: if you do not know how the handler writes, resume and ask its author today; the records stay where they are"#,
         },
         // Keys are parked, which `--replay` refuses.
@@ -297,10 +297,76 @@ fn advice_for_the_order_of_records() {
             expected: r#"
                 help: if the handler only counts or appends, or ignores old records, run `leasehold redrive --apply --out-of-order`
                 help: if the records are valid, and the handler only upserts or deletes by partition key and stores no ids of handled records, follow "Replay" in docs/wrong-data.md
-                help: for any other handler, follow "Repair without a replay" in docs/repairs.md
+                help: if a record is malformed, or for any other handler, follow "Repair without a replay" in docs/repairs.md
                 help: if you do not know how the handler writes, resume and ask its author today; the records stay where they are"#,
         },
     ]);
+}
+
+/// A trial would delete the batches of a queue or bucket.
+#[test]
+fn advice_for_the_order_of_a_file_covers_a_trial() {
+    check([Case {
+        from: "-",
+        options: "--from=- --apply",
+        kind: ErrorKind::NotPaused,
+        state: begun(),
+        expected: "
+            help: if this is only a trial, or if the handler only counts or appends, or ignores old records, run `leasehold redrive --from=- --apply --out-of-order`
+            help: otherwise run `leasehold pause --wait`, and repeat this command
+            help: pipe the same input into the next redrive",
+    }]);
+}
+
+#[test]
+fn advice_leads_a_guarded_file_to_the_editor() {
+    let guarded = || StateAtFailure { is_guarded: true, rest: saved(), ..begun() };
+    check([
+        Case {
+            from: FILE,
+            options: "--apply",
+            kind: records(),
+            state: StateAtFailure { has_whole_aggregate: true, ..guarded() },
+            expected: "
+                help: if a record is wrong, set the wrong records aside with `leasehold redrive --from kept --apply --keep-going --deaggregate`
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --from kept --apply`",
+        },
+        Case {
+            from: FILE,
+            options: "--apply --keep-going",
+            kind: records(),
+            state: StateAtFailure { left: 500, held_back: 499, ..guarded() },
+            expected: "
+                help: if a record is wrong, correct it with `leasehold redrive --from kept --edit --apply --keep-going`
+                help: if the handler is wrong, fix it, and continue with `leasehold redrive --from kept --apply --keep-going`",
+        },
+    ]);
+}
+
+#[test]
+fn advice_after_the_editors_last_batch() {
+    check([Case {
+        from: QUEUE,
+        options: "--edit --apply --out-of-order",
+        kind: ErrorKind::NotShown,
+        state: StateAtFailure { has_unsaved_edits: true, ..begun() },
+        expected: "
+            help: to see the next records in the editor, repeat this command
+            help: if no other record must be corrected or dropped, repeat it without --edit: `leasehold redrive --apply --out-of-order`",
+    }]);
+}
+
+#[test]
+fn advice_for_batches_that_are_too_old_to_replay() {
+    check([Case {
+        from: BUCKET,
+        options: "--apply --replay --skip 1",
+        kind: ErrorKind::TooOldToReplay { batches: vec!["2".into(), "a b".into()] },
+        state: begun(),
+        expected: r#"
+            help: to repair the later batches, leave the old ones out with `leasehold redrive --apply --replay --skip 1 --skip 2 --skip 'a b'`
+            help: for the old batches, follow "Repair without a replay" in docs/repairs.md afterwards"#,
+    }]);
 }
 
 #[test]

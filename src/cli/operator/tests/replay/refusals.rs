@@ -1,6 +1,7 @@
 //! Where `redrive --replay` stops, because its replay would not write all newer values again.
 
 use super::*;
+use crate::cli::operator::ErrorKind;
 use crate::cli::operator::pause::Editor;
 use crate::record::Record;
 
@@ -26,7 +27,30 @@ async fn start_that_expires_within_an_hour_is_refused() {
     sleep(DAY - HOUR).await;
     assert_refused(&outage, "expire within an hour").await;
     sleep(HOUR).await;
-    assert_refused(&outage, "have expired").await;
+    assert_refused(&outage, "may have expired").await;
+}
+
+/// `--skip` does not work with a FIFO queue.
+#[seeded::test]
+async fn expired_batches_are_named_if_later_ones_can_be_replayed() {
+    for (store, named) in [(Store::Bucket, Some(1)), (Store::FifoQueue, None)] {
+        let outage = Outage::start(store, WITHOUT_PARKING).await;
+        outage.shop.while_reading(outage.overtake_tea()).await;
+        sleep(DAY).await;
+        let later_incident = async {
+            outage.give_up(&["milk"]).await;
+            outage.pause().await;
+        };
+        outage.shop.while_reading(later_incident).await;
+
+        let error = outage.replay().await.unwrap_err();
+        assert!(error.failure.contains("may have expired"), "{error}");
+        let old = match error.kind {
+            ErrorKind::TooOldToReplay { batches } => Some(batches.len()),
+            _ => None,
+        };
+        assert_eq!(old, named, "{store:?}");
+    }
 }
 
 /// The rewind would take that pause over, and end it before the first delivery.
