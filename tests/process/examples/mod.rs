@@ -1,6 +1,7 @@
 //! The programs in `examples/`, as processes. `make examples` builds and runs them.
 
 mod archive;
+mod payments;
 mod postgres;
 mod python_windows;
 // The tests of the project template, run here so that they need no binary of their own.
