@@ -17,10 +17,14 @@ pub(crate) fn describe(failures: &[Failure]) -> Vec<String> {
     let mut groups: Vec<Vec<&Failure>> = Vec::new();
     let mut indexes = HashMap::new();
     for failure in failures {
-        let index = *indexes.entry(GroupKey::of(failure)).or_insert(groups.len());
-        match groups.get_mut(index) {
-            Some(group) => group.push(failure),
-            None => groups.push(vec![failure]),
+        // The shard's group takes the stream's place, so that the limit of groups cannot hide it.
+        let origin = shard_that_stopped_the_stream(failure, failures);
+        let index = *indexes.entry(GroupKey::of(origin.unwrap_or(failure))).or_insert(groups.len());
+        if index == groups.len() {
+            groups.push(Vec::new());
+        }
+        if origin.is_none() {
+            groups[index].push(failure);
         }
     }
     let (shown, others) = groups.split_at(groups.len().min(MAX_GROUPS));
@@ -30,6 +34,20 @@ pub(crate) fn describe(failures: &[Failure]) -> Vec<String> {
         messages.push(format!("and {count} more failures, of {} other causes", others.len()));
     }
     messages
+}
+
+/// If `failure` is a stream's, returns a shard's failure that has the same message. Some errors of a shard, such as a
+/// deleted row, stop its whole stream, and so are among the `failures` twice.
+fn shard_that_stopped_the_stream<'a>(
+    failure: &Failure,
+    failures: &'a [Failure],
+) -> Option<&'a Failure> {
+    if failure.shard.is_some() {
+        return None;
+    }
+    let mut of_shards =
+        failures.iter().filter(|it| it.shard.is_some() && it.stream == failure.stream);
+    of_shards.find(|it| it.problem.text().contains(failure.problem.text()))
 }
 
 /// `group` is not empty.
@@ -87,6 +105,19 @@ mod tests {
             Failure::new("payments", None, source("denied")),
         ];
         assert_eq!(describe(&failures), ["orders:shard-1 failed: denied", "denied"]);
+    }
+
+    #[test]
+    fn error_that_stops_its_stream_is_described_once_and_first() {
+        let mut failures = vec![Failure::new("orders", None, source("the row was deleted"))];
+        let other =
+            |index| Failure::new("orders", Some(&shard_id(index)), source("x".repeat(index)));
+        failures.extend((1..=MAX_GROUPS).map(other));
+        failures.push(Failure::new("orders", Some("shard-0"), source("the row was deleted")));
+
+        let messages = describe(&failures);
+        assert_eq!(messages[0], "orders:shard-0 failed: the row was deleted");
+        assert_eq!(messages.concat().matches("deleted").count(), 1);
     }
 
     #[test]

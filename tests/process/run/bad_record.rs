@@ -58,7 +58,8 @@ async fn inspect_and_skip_say_how_to_find_the_record_in_a_batch() {
     let [_, warnings] = Running::start(laptop.tool("skip 0 --records 1 --dry-run")).ends(0).await;
     assert_has(&warnings, "a later one may be the cause");
     let [advice, warnings] = Running::start(laptop.tool("skip 0")).ends(0).await;
-    assert_last_line(&advice, "add --edit");
+    assert_has(&advice, "add --edit");
+    assert_last_line(&advice, "pause --wait` now");
     assert_has(&advice, ".jsonl --apply --runtime -- cargo run`");
     assert!(!warnings.contains("may be the cause"), "{warnings}");
 }
