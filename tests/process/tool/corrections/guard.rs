@@ -37,6 +37,6 @@ async fn unpark_stops_at_the_records_of_another_table() {
     let line = format!("redrive --table {TABLE} --apply --unpark --yes");
     let redrive = shop.scripted(&line, ANY_CODE).await;
     shop.assert_values("a=2", &redrive);
-    assert_ends(&redrive, 5, "the reader does not go by the rows of these records");
+    assert_ends(&redrive, 5, "the reader uses another lease table or namespace");
     assert_eq!(bucket.objects().await.len(), 1);
 }
