@@ -79,7 +79,7 @@ impl InvalidStreak {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::renewal::watermark::{Completion, Mark};
+    use crate::engine::renewal::watermark::{Completion, ItemMark};
     use crate::handler::Batch;
 
     #[derive(Default)]
@@ -88,7 +88,8 @@ mod tests {
     impl Shard {
         fn complete(&mut self, indexes: impl IntoIterator<Item = u64>, completion: Completion) {
             let batch = Batch::of(["record"]).build();
-            let items = indexes.into_iter().map(|index| (Mark { index, last: true }, &batch[0]));
+            let items =
+                indexes.into_iter().map(|index| (ItemMark { index, last: true }, &batch[0]));
             self.1.mark_done(items, completion);
         }
 

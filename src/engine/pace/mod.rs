@@ -12,7 +12,7 @@ use std::time::Duration;
 use self::measurement::{Measurement, Position};
 pub(super) use self::period::Activity;
 use super::held_shard::HeldShard;
-use super::renewal::watermark::Mark;
+use super::renewal::watermark::ItemMark;
 use crate::lease::pace::Pace;
 use crate::record::Record;
 use crate::source::{SourceError, SourceErrorKind};
@@ -61,7 +61,7 @@ impl HeldShard {
         });
     }
 
-    pub(super) fn note_call_start(&self, lane: usize, records: &[Record], marks: &[Mark]) {
+    pub(super) fn note_call_start(&self, lane: usize, records: &[Record], marks: &[ItemMark]) {
         self.measure(|it| it.begin_call(lane, records, marks.first().map(|mark| mark.index)));
     }
 

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use tokio::sync::{Notify, oneshot};
 
-use super::watermark::{Completion, Mark, Watermark};
+use super::watermark::{Completion, ItemMark, Watermark};
 use crate::engine::item_turns::ItemTurn;
 use crate::handler::Batch;
 use crate::lease::{Cancellation, ReceiptWrite, Writes};
@@ -21,7 +21,7 @@ pub(crate) enum Committed {
 /// A request to commit something together with the checkpoint after a batch.
 pub(crate) struct CommitRequest {
     /// The positions of the batch's records in the shard.
-    pub(crate) marks: Vec<Mark>,
+    pub(crate) marks: Vec<ItemMark>,
     pub(crate) batch: Batch,
     pub(crate) what: Committed,
     /// Keeps the process's other transactions off this one's items, until the first answer or timeout.

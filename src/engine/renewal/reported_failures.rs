@@ -89,7 +89,7 @@ impl ReportedFailures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::renewal::watermark::{Completion, Mark};
+    use crate::engine::renewal::watermark::{Completion, ItemMark};
     use crate::handler::testing::plain;
     use crate::time::Timestamp;
 
@@ -114,7 +114,7 @@ mod tests {
     fn done(indexes: &[u64]) -> Watermark {
         let mut watermark = Watermark::default();
         for &index in indexes {
-            let mark = Mark { index, last: true };
+            let mark = ItemMark { index, last: true };
             watermark.mark_done([(mark, &plain(index))].into_iter(), Completion::Handled);
         }
         watermark

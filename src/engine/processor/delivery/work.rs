@@ -6,7 +6,7 @@ use super::races::Races;
 use crate::destination::FunctionReply;
 use crate::engine::processor::call::handled_together;
 use crate::engine::processor::item::Items;
-use crate::engine::renewal::watermark::Mark;
+use crate::engine::renewal::watermark::ItemMark;
 use crate::handler::{Batch, ErasedHandler};
 use crate::lease::Attempts;
 use crate::record::{Record, kpl};
@@ -21,7 +21,7 @@ pub(crate) struct Failed {
 
 /// A batch, and the parts it was split into.
 pub(crate) struct Work {
-    marks: Vec<Mark>,
+    marks: Vec<ItemMark>,
     whole: Batch,
     /// Set if this batch's only record fails without a call. It holds the reason.
     broken: Option<Box<str>>,
@@ -130,7 +130,7 @@ impl Work {
         &self.whole[self.finished..self.part_end()]
     }
 
-    pub(crate) fn marks(&self) -> &[Mark] {
+    pub(crate) fn marks(&self) -> &[ItemMark] {
         &self.marks[self.finished..self.part_end()]
     }
 

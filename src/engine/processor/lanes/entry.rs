@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::engine::processor::item::{Disposition, Item};
-use crate::engine::renewal::watermark::Mark;
+use crate::engine::renewal::watermark::ItemMark;
 use crate::lease::lanes::lane_of_key;
 use crate::record::Record;
 use crate::record::kpl::Users;
@@ -65,7 +65,7 @@ impl Entry {
         match self {
             Self::Plain { index, records } => {
                 let record = records.next()?;
-                let mark = Mark { index: *index, last: true };
+                let mark = ItemMark { index: *index, last: true };
                 *index += 1;
                 Some(Item { mark, record, what: Disposition::Handle })
             }
@@ -77,7 +77,7 @@ impl Entry {
                     *index += others as u64;
                 }
                 let record = users.next()?;
-                let mark = Mark { index: *index, last: users.len() == 0 };
+                let mark = ItemMark { index: *index, last: users.len() == 0 };
                 *index += 1;
                 Some(Item { mark, record, what: Disposition::Handle })
             }

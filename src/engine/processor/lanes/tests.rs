@@ -5,7 +5,7 @@ use futures_util::FutureExt;
 use super::*;
 use crate::engine::budget::PageCost;
 use crate::engine::processor::item::Disposition;
-use crate::engine::renewal::watermark::Mark;
+use crate::engine::renewal::watermark::ItemMark;
 use crate::handler::testing::plain;
 use crate::handler::{Batch, Handled, Handler, HandlerError};
 use crate::record::{Record, SequenceNumber, kpl};
@@ -50,7 +50,11 @@ fn both() -> Vec<Entry> {
         let in_lane = |record: &Record| lane_of(record, 2) == index as usize;
         let keyless = |sequence| Record { partition_key: None, ..plain(sequence) };
         let record = (0..).map(keyless).find(in_lane).unwrap();
-        Entry::Item(Item { mark: Mark { index, last: true }, record, what: Disposition::Handle })
+        Entry::Item(Item {
+            mark: ItemMark { index, last: true },
+            record,
+            what: Disposition::Handle,
+        })
     };
     vec![item(0), item(1)]
 }

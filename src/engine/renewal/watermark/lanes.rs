@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Mark, Watermark};
+use super::{ItemMark, Watermark};
 use crate::lease::lanes::{Grouping, LanePositions, Place, StoredLanes};
 use crate::lease::{Attempts, Checkpoint};
 use crate::record::Record;
@@ -36,7 +36,7 @@ impl Watermark {
     }
 
     /// Moves the position of the lane of `record`, whose earlier records must be done unless its batch is scattered.
-    pub(super) fn advance_lane(&mut self, mark: Mark, record: &Record) {
+    pub(super) fn advance_lane(&mut self, mark: ItemMark, record: &Record) {
         let is_past_excluded = self.after_excluded.is_some_and(|index| mark.index >= index);
         if let Some(LaneProgress { positions, scattered }) = &mut self.lanes
             && !is_past_excluded
@@ -47,13 +47,13 @@ impl Watermark {
     }
 
     /// Keeps `items` from moving a position until [`Self::end_scattering`].
-    pub(crate) fn begin_scattering(&mut self, items: &[(Mark, Record)]) {
+    pub(crate) fn begin_scattering(&mut self, items: &[(ItemMark, Record)]) {
         let Some(lanes) = &mut self.lanes else { return };
         lanes.scattered.extend(items.iter().map(|(mark, _)| mark.index));
     }
 
     /// Moves the positions over `items`, all of which must be done.
-    pub(crate) fn end_scattering(&mut self, items: &[(Mark, Record)]) {
+    pub(crate) fn end_scattering(&mut self, items: &[(ItemMark, Record)]) {
         for (mark, record) in items {
             let Some(lanes) = &mut self.lanes else { return };
             lanes.scattered.remove(&mark.index);
