@@ -13,7 +13,7 @@ use super::row::BackfillRow;
 use super::spool::SharedSpool;
 use super::store;
 use crate::cli::operator::delivery::{
-    Delivered, Deliverer, DeliverySettings, Entered, Halt, Journal, OnFailure, Origin, Retry,
+    Delivered, Deliverer, DeliverySettings, Entered, Halt, Journal, OnFailure, RecordOrigin, Retry,
 };
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::engine::unpack;
@@ -127,7 +127,7 @@ impl Backfill<'_> {
                 (self.on_notice)(Notice::Retry { error, keys, throttled_records });
             };
             let unreplaced = Unreplaced { context, row: row.clone() };
-            let origin = Origin {
+            let origin = RecordOrigin {
                 stream: &context.stream,
                 stream_arn,
                 shard,

@@ -63,7 +63,7 @@ pub(super) struct Seal {
 }
 
 /// The settings with which a spool was begun.
-pub(super) struct Origin {
+pub(super) struct StartSettings {
     pub(super) filter: Option<String>,
 }
 
@@ -77,7 +77,7 @@ pub(super) enum OpenError {
 pub(crate) struct Spool {
     path: PathBuf,
     database: Connection,
-    origin: Option<Origin>,
+    origin: Option<StartSettings>,
     /// Whether it has the layout without a table `changed`, in which a change replaces the scanned value in place.
     has_unique_keys: bool,
     /// 0 until the scan begins.
@@ -128,7 +128,7 @@ impl Spool {
                 .execute("INSERT INTO unsealed_origin VALUES (?, ?)", params![id, filter])
                 .map(drop)
         })?;
-        Ok(Self { origin: Some(Origin { filter: filter.map(str::to_owned) }), ..spool })
+        Ok(Self { origin: Some(StartSettings { filter: filter.map(str::to_owned) }), ..spool })
     }
 
     /// Opens the spool of the backfill `id`, as its last complete transaction left it.
@@ -173,7 +173,7 @@ impl Spool {
         let origin =
             if self.has_unique_keys || self.seal.is_some() { "origin" } else { "unsealed_origin" };
         if database.table_exists(None, origin)? {
-            let read = |row: &Row<'_>| Ok(Origin { filter: row.get(0)? });
+            let read = |row: &Row<'_>| Ok(StartSettings { filter: row.get(0)? });
             let sql = format!("SELECT filter FROM {origin} WHERE id = ?");
             self.origin = database.query_row(&sql, [id], read).optional()?;
             let sql = "SELECT count(*), coalesce(sum(items), 0) FROM segments";
@@ -183,7 +183,7 @@ impl Spool {
     }
 
     /// `None` for a spool that stores no origin.
-    pub(super) fn origin(&self) -> Option<&Origin> {
+    pub(super) fn origin(&self) -> Option<&StartSettings> {
         self.origin.as_ref()
     }
 
