@@ -17,6 +17,10 @@ pub(crate) const MAX_PARKED: usize = 100;
 /// The words by which a stored error says that [`MAX_PARKED`] blocks the shard. Rows have no [`BlockedBy`] for that.
 pub(crate) const NO_ROOM_TO_PARK: &str = "can be given up only if their keys are parked";
 
+/// The words by which a stored error says that the run no longer sets invalid records aside at once (§invalid-records).
+/// Rows of all releases have them.
+pub(crate) const INVALID_STREAK: &str = "records in a row were invalid";
+
 /// The cause of a shard's blockage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BlockedBy {

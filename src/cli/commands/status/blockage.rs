@@ -2,10 +2,9 @@
 
 use super::reader::Reader;
 use super::runbook;
-use crate::cli::operator::blockage::INVALID_STREAK;
 use crate::cli::operator::status::BlockedStatus;
 use crate::filter::is_undecided_error;
-use crate::lease::blocked::BlockedBy;
+use crate::lease::blocked::{BlockedBy, INVALID_STREAK};
 
 /// The fix for the blockage's cause, and then the outlook for its records.
 pub(super) fn blockage_remedy(blocked: &BlockedStatus, reader: &Reader) -> Vec<String> {
