@@ -23,7 +23,8 @@ class RepeatedPayments(Tutorial):
             terminal = self.terminal(self.checkout, self.outside | {"CARGO_NET_OFFLINE": "true"})
             self.follow(terminal, [*installation, *steps[:first_on_aws]])
             project = self.home / "balances"
-            self.assertEqual((project / "src/main.rs").read_bytes(), (ROOT / "examples/balances/payments.rs").read_bytes())
+            example = ROOT / "examples/balances/payments.rs"
+            self.assertEqual((project / "src/main.rs").read_bytes(), example.read_bytes())
             if BUILDS_PROJECT:
                 terminal.run("cp ../leasehold/Cargo.lock .")
             template = project / "template.yaml"
