@@ -16,8 +16,8 @@ from .cloud import Cloud, error_code, expect, say
 
 PLAN = """\
 This creates, under the name {name}: a stream of two shards, the stack of template.yaml (with its IAM
-roles and a consumer), two more functions, 11 tables, a bucket, a queue and a topic. On AWS, expect about 70 minutes and
-$0.30. All of it is deleted at the end, after a failure and on Ctrl-C."""
+roles and a consumer), two more functions, a small stack with a third, 11 tables, a bucket, a queue and a topic. On AWS,
+expect about 70 minutes and $0.30. All of it is deleted at the end, after a failure and on Ctrl-C."""
 
 TIMEOUT, KILLED_AFTER = 60, 25
 # The timeout of scheduled runs. It is longer than RelayMs, as by default, and longer than `Cloud.invoke` waits.
@@ -75,6 +75,11 @@ def packaged_template(bucket):
 def nested_name(name):
     """The stack that holds the change set of the probe `nested-change-set`."""
     return f"{name}-nested"
+
+
+def updated_name(name):
+    """The stack that the probes of an update change."""
+    return f"{name}-updated"
 
 
 @contextlib.contextmanager
@@ -250,6 +255,8 @@ DELETIONS = {
     "stream": lambda cloud, name: cloud.client("kinesis").delete_stream(StreamName=name, EnforceConsumerDeletion=True),
     "target function": lambda cloud, name: cloud.client("lambda").delete_function(FunctionName=f"{name}-target"),
     "doomed function": lambda cloud, name: cloud.client("lambda").delete_function(FunctionName=f"{name}-doomed"),
+    # Its function has the role of the main stack.
+    "stack of the updates": lambda cloud, name: delete_stack(cloud, updated_name(name)),
     "stack": delete_stack,
     "stack of the change set": lambda cloud, name: delete_stack(cloud, nested_name(name)),
     "tables": delete_table,

@@ -5,5 +5,5 @@ and may return a remark.
 """
 
 # Importing a module registers its probes. The order is that of the page.
-from . import kinesis, fan_out, dynamodb, dynamodb_streams, transactions, cpu, functions, recovery, destinations, archive, cloudwatch, cloudformation
+from . import kinesis, fan_out, dynamodb, dynamodb_streams, transactions, cpu, functions, recovery, destinations, archive, cloudwatch, cloudformation, stack_updates
 from .common import PROBES
