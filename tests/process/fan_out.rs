@@ -53,7 +53,7 @@ async fn check_tests_both_permissions_without_subscribing() {
     check("other", 3, "the consumer other of stream orders does not exist").await;
     check("other", 3, "was deleted. Register it, or correct LEASEHOLD_CONSUMER").await;
     let deregistered = arn.replace("consumer/app", "consumer/gone");
-    check(&deregistered, 3, "deploy EnhancedFanOut=false, and then true").await;
+    check(&deregistered, 3, "set EnhancedFanOut=false, and then true").await;
     check(&arn.replace(STREAM, "payments"), 2, "has no consumer of stream").await;
     for action in ["SubscribeToShard", "DescribeStreamConsumer"] {
         world.kinesis_proxy.rule(Rule::on(action).answer(Error::denied_kinesis(action)));

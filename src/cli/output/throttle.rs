@@ -1,6 +1,8 @@
-//! The advice for a handler that reports a throttle for several records. Pure.
+//! The advice for a handler that reports a throttle for several records.
 
-/// Each size that is still too large costs a deployment or repeats records, so the advice does more than halve it.
+use super::hint::set_or_variable;
+
+/// Each size that is still too large costs an update of the stack or repeats records, so the advice does more than halve it.
 const SHRINK_FACTOR: usize = 10;
 
 /// Explains why a batch of so many `records` may never pass. `how_to_set` words the command's way to set a size.
@@ -20,8 +22,10 @@ pub(in crate::cli) fn smaller_batch(
 /// The advice for a blocked shard. Its row shows the old batch until a run with the new size has the shard.
 ///
 /// It names no size, because a spent quota throttles even a small batch, and a needlessly low size slows the reader for good.
-pub(in crate::cli) const SMALLER_READER_BATCH: &str = "a retry repeats the whole batch. If the handler makes a \
-                                                       request for each record, and its dependency never accepts that \
-                                                       many at once, deploy a BatchSize (LEASEHOLD_BATCH_SIZE) that \
-                                                       it does accept. Then wait for the next run. Otherwise \
-                                                       raise the dependency's limit";
+pub(in crate::cli) fn smaller_reader_batch() -> String {
+    format!(
+        "a retry repeats the whole batch. If the handler makes a request for each record, and its dependency never \
+         accepts that many at once, run {} with a size that it does accept. Otherwise raise the dependency's limit",
+        set_or_variable("BatchSize", "N", "LEASEHOLD_BATCH_SIZE")
+    )
+}

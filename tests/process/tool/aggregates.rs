@@ -52,8 +52,8 @@ async fn advised_setting_gets_past_a_whole_aggregate() {
         .with("LEASEHOLD_START_AT", "trim_horizon")
         .with("LEASEHOLD_BATCH_SIZE", 1);
     let notes = notes_once_it_shows(&tool, "ValueError: binary data").await;
-    assert!(notes.lines().next().unwrap().contains("deploy with Deaggregate=true"), "{notes}");
-    assert!(notes.contains("pause, and repair any parked keys. Then deploy"), "{notes}");
+    assert!(notes.lines().next().unwrap().contains("set --wait Deaggregate=true`"), "{notes}");
+    assert!(notes.contains("pause, and repair any parked keys. Then run"), "{notes}");
 
     let tool = tool.with("LEASEHOLD_DEAGGREGATE", true);
     let notes = notes_once_it_shows(&tool, "ValueError: three").await;

@@ -143,7 +143,8 @@ async fn advised_window_lets_the_repair_catch_up() {
                 break line;
             }
         };
-        let advice = "press Ctrl-C, deploy with MaximumBatchingWindowInSeconds=5, repeat this command, \
+        let advice = "press Ctrl-C, run `leasehold --function STACK set --wait MaximumBatchingWindowInSeconds=5` \
+                      (without a stack, set LEASEHOLD_MAXIMUM_BATCHING_WINDOW_IN_SECONDS), repeat this command, \
                       and then set the window back to 0";
         assert!(warning.ends_with(advice), "{warning}");
         assert!(child::kill("INT", process.id().unwrap()));

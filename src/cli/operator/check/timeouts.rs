@@ -17,10 +17,19 @@ pub(crate) struct Timeouts {
     pub(crate) setting: Option<Duration>,
 }
 
+const SETTING: &str = "TargetTimeoutMs";
+
+pub(crate) struct TimeoutProblem {
+    /// What is wrong, and what to change.
+    pub(crate) text: String,
+    /// The stack's parameters that mend it, with their values. Empty if only a change of the handler can.
+    pub(crate) remedy: Vec<(&'static str, String)>,
+}
+
 impl Timeouts {
     /// The change to make next. A call starts only if the setting's time is left (§call-fits-the-run), so a setting
     /// that is too long must be neither advised nor approved.
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<TimeoutProblem> {
         let limit = self.reader.unwrap_or(DEFAULT_TIMEOUT) / 2;
         let half = match self.reader {
             Some(reader) => format!("half of the reader's {} s", reader.as_secs()),
@@ -41,24 +50,30 @@ impl Timeouts {
             } else {
                 return None;
             };
-            return Some(format!(
+            let text = format!(
                 "LEASEHOLD_TARGET_TIMEOUT_MS (the stack's TargetTimeoutMs) is {} ms, which is {problem}",
                 setting.as_millis()
-            ));
+            );
+            return Some(TimeoutProblem { text, remedy: vec![(SETTING, "MS".to_owned())] });
         };
         let handler = timeout.as_secs();
+        let fitting_setting = (SETTING, timeout.as_millis().to_string());
         if timeout >= limit {
             let can_raise = timeout < MAX_TIMEOUT / 2;
-            let remedy = match can_raise {
+            let advice = match can_raise {
                 true => "lower it, or raise the stack's Timeout".to_owned(),
                 false => format!(
                     "lower it, because the stack's Timeout cannot exceed {} s",
                     MAX_TIMEOUT.as_secs()
                 ),
             };
-            return Some(format!(
-                "the handler's timeout is {handler} s, but must be under {half}: {remedy}, and then repeat this check"
-            ));
+            let text = format!(
+                "the handler's timeout is {handler} s, but must be under {half}: {advice}, and then repeat this command"
+            );
+            // `set` would refuse a longer run whose setting is still too low for the handler.
+            let longest_run = ("Timeout", MAX_TIMEOUT.as_secs().to_string());
+            let remedy = if can_raise { vec![longest_run, fitting_setting] } else { Vec::new() };
+            return Some(TimeoutProblem { text, remedy });
         }
 
         // A deployment is refused without the setting, and the tool's own calls need none.
@@ -77,11 +92,12 @@ impl Timeouts {
                 )
             }
         };
-        Some(format!(
+        let text = format!(
             "the handler's timeout is {handler} s, but LEASEHOLD_TARGET_TIMEOUT_MS is {problem}: set it to {} (the \
              stack's TargetTimeoutMs)",
             timeout.as_millis()
-        ))
+        );
+        Some(TimeoutProblem { text, remedy: vec![fitting_setting] })
     }
 }
 
@@ -90,6 +106,10 @@ mod tests {
     use super::*;
 
     fn problem(reader: Option<u64>, handler: u64) -> String {
+        found(reader, handler).text
+    }
+
+    fn found(reader: Option<u64>, handler: u64) -> TimeoutProblem {
         let reader = reader.map(Duration::from_secs);
         let setting = Some(Duration::from_secs(1));
         Timeouts { reader, handler: Some(Duration::from_secs(handler)), setting }.problem().unwrap()
@@ -99,6 +119,22 @@ mod tests {
     fn higher_timeout_is_advised_only_if_it_can_suffice() {
         assert!(problem(Some(900), 899).contains("raise the stack's Timeout"));
         assert!(!problem(Some(900), 900).contains("raise"));
+    }
+
+    #[test]
+    fn remedy_leaves_no_problem() {
+        let setting = |millis: &str| (SETTING, millis.to_owned());
+        assert_eq!(found(Some(900), 30).remedy, [setting("30000")]);
+        assert_eq!(
+            found(Some(900), 899).remedy,
+            [("Timeout", "1800".to_owned()), setting("899000")]
+        );
+        assert!(found(Some(900), 900).remedy.is_empty());
+
+        let handler = Some(Duration::from_secs(899));
+        assert!(
+            Timeouts { reader: Some(MAX_TIMEOUT), handler, setting: handler }.problem().is_none()
+        );
     }
 
     #[test]

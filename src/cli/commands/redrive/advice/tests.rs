@@ -459,7 +459,7 @@ fn advice_for_limits_of_time_and_memory() {
             },
             expected: "
                 help: first wait for the handler's timeout, because the call may still be running
-                help: if the handler needs longer than the tool waits, deploy a higher TargetTimeoutMs (LEASEHOLD_TARGET_TIMEOUT_MS), and continue with `leasehold redrive --apply --keep-going`
+                help: if the handler needs longer than the tool waits, raise TargetTimeoutMs with `leasehold --function STACK set --wait TargetTimeoutMs=MS` (without a stack, set LEASEHOLD_TARGET_TIMEOUT_MS), and continue with `leasehold redrive --apply --keep-going`
                 help: if the delay was temporary, continue with `leasehold redrive --apply --keep-going`",
         },
         Case {
