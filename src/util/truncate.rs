@@ -26,6 +26,16 @@ pub(crate) fn cut(text: impl Into<String>, limit: usize) -> String {
     format!("{}{mark}{}", &text[..head], &text[tail..])
 }
 
+/// Joins the first `limit` of the `names`, and counts the others, as in "a, b, and 3 more".
+#[cfg(feature = "cli")]
+pub(crate) fn cut_list(mut names: Vec<String>, limit: usize, separator: &str) -> String {
+    if names.len() > limit {
+        let more = names.split_off(limit).len();
+        names.push(format!("and {more} more"));
+    }
+    names.join(separator)
+}
+
 /// Whether [`cut`] has truncated `text`.
 pub(crate) fn is_cut(text: &str) -> bool {
     text.contains(" bytes …] ")

@@ -6,6 +6,7 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{StreamContext, ToolError, receipts};
 use crate::cli::output::text::{count, short_shard, with_progress};
 use crate::lease::receipt::rewinds::Coverage;
+use crate::util::truncate::cut_list;
 
 /// How many batches a warning names.
 const BATCHES_NAMED: usize = 3;
@@ -65,17 +66,14 @@ pub(in crate::cli) async fn prepare_moves(
 fn covered(batches: &[(&OwedBatch, Coverage)]) -> Option<String> {
     let records: usize = batches.iter().map(|(batch, _)| batch.records).sum();
     let is_certain = batches.iter().all(|(_, coverage)| *coverage == Coverage::All);
-    let mut names: Vec<_> = batches.iter().take(BATCHES_NAMED).map(|(it, _)| name(it)).collect();
-    if batches.len() > BATCHES_NAMED {
-        names.push(format!("and {} more", batches.len() - BATCHES_NAMED));
-    }
+    let names = Vec::from_iter(batches.iter().map(|(batch, _)| name(batch)));
     (records > 0).then(|| {
         format!(
             "the replay {} {} awaiting a redrive ({}). Before you restore the tables, {REDRIVE_FIRST}. Otherwise leave \
              those records to the replay, and then redrive with --unconfirmed delete",
             if is_certain { "covers" } else { "may cover up to" },
             count(records, "record"),
-            names.join("; ")
+            cut_list(names, BATCHES_NAMED, "; ")
         )
     })
 }

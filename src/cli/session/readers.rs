@@ -3,6 +3,7 @@
 use aws_sdk_lambda::types::FunctionConfiguration;
 
 use super::variables::STREAMS;
+use crate::util::truncate::cut_list;
 
 const MAX_LISTED: usize = 10;
 
@@ -21,17 +22,13 @@ pub(super) fn advice(functions: &[FunctionConfiguration], missing_group: &str) -
     let mut functions = Vec::from_iter(functions);
     functions.sort_by_key(|function| (is_unrelated(*function), function.function_name()));
 
-    let mut readers = Vec::from_iter(functions.into_iter().filter_map(describe_reader));
+    let readers = Vec::from_iter(functions.into_iter().filter_map(describe_reader));
     if readers.is_empty() {
         return None;
     }
-    if readers.len() > MAX_LISTED {
-        let more = readers.split_off(MAX_LISTED).len();
-        readers.push(format!("and {more} more"));
-    }
     Some(format!(
         "if your reader is one of these, perhaps in a nested stack, give its name in --function: {}",
-        readers.join(", ")
+        cut_list(readers, MAX_LISTED, ", ")
     ))
 }
 
