@@ -28,10 +28,10 @@ struct Refusal {
 async fn follow_until_refused(site: &Site) -> Refusal {
     let section = section();
     let [status, list, mut redrive, _] = section.commands().try_into().unwrap();
-    let [status, _] = site.run(&status, 0).await;
+    let status = site.agreeing(&status, 0).await.stdout;
     assert_has(&status, &["A REDRIVE"]);
 
-    let list = site.run(&list, 0).await.concat();
+    let list = site.agreeing(&list, 0).await.text();
     section.assert_says("If a record is malformed, add `--edit` when you redrive");
     if waiting_records(&list).iter().any(|record| record.payload.contains(r#""bad":true"#)) {
         redrive += " --edit";
@@ -39,7 +39,7 @@ async fn follow_until_refused(site: &Site) -> Refusal {
 
     section.assert_says("The command refuses a standard SQS queue");
     let before = site.handled();
-    let [_, error] = site.run(&redrive, 2).await;
+    let error = site.agreeing(&redrive, 2).await.stderr;
     assert_eq!(site.handled(), before);
     Refusal { status, list, error }
 }
@@ -47,7 +47,7 @@ async fn follow_until_refused(site: &Site) -> Refusal {
 async fn confirm_the_fix(site: &Site) {
     section().assert_says("`redrive` without options finds `0 batches with 0 records`");
     site.assert_nothing_waits().await;
-    assert_has(&site.run("redrive", 0).await.concat(), &["0 batches with 0 records"]);
+    assert_has(&site.agreeing("redrive", 0).await.text(), &["0 batches with 0 records"]);
 }
 
 /// Does what the error says. After each command, the producer changes the key `live`, which is parked, and a run starts.
@@ -69,13 +69,13 @@ async fn release_the_keys(mut site: Site) {
         true => redrive.replace("--apply", "--edit --apply"),
         false => redrive.to_owned(),
     });
-    let [parked, _] = site.run("parked", 0).await;
+    let parked = site.agreeing("parked", 0).await.stdout;
     let keys = parked.lines().skip(1).map(|line| line.split_whitespace().nth(1).expect(line));
     lines.extend(keys.map(|key| release.replace("KEY", key)));
     lines.push(resume.to_owned());
 
     for (value, line) in (1..).zip(lines) {
-        site.notices(&line).await;
+        site.agreeing(&line, 0).await;
         site.write(json!({ "key": "live", "value": value })).await;
         site.tick().await;
     }
@@ -114,10 +114,10 @@ async fn refused_without_parking(name: &str) -> (Site, String, [String; 2]) {
     give_up_old_values(&mut site).await;
 
     let [status, list, _, redrive] = section().commands().try_into().unwrap();
-    let [status, _] = site.run(&status, 0).await;
+    let status = site.agreeing(&status, 0).await.stdout;
     assert!(status.contains("A REDRIVE") && !status.contains("PARKED"), "{status}");
-    assert_eq!(waiting_records(&site.run(&list, 0).await[0]).len(), 2);
-    let [_, error] = site.run(&redrive, 5).await;
+    assert_eq!(waiting_records(&site.agreeing(&list, 0).await.stdout).len(), 2);
+    let error = site.agreeing(&redrive, 5).await.stderr;
     section().assert_shows(&redrive, &error);
     assert_eq!(site.handled().copy, site.written().copy);
 
@@ -127,7 +127,7 @@ async fn refused_without_parking(name: &str) -> (Site, String, [String; 2]) {
 
 async fn handler_that_counts() {
     let (site, _, [out_of_order, _]) = refused_without_parking("unparked-and-counted").await;
-    site.notices_and_tick(&out_of_order).await;
+    site.agreeing_then_tick(&out_of_order).await;
     assert_eq!(site.handled().totals, site.written().totals);
     confirm_the_fix(&site).await;
 }
@@ -135,17 +135,17 @@ async fn handler_that_counts() {
 /// Follows the error's second help. Returns the site, and the error of the repeated redrive.
 async fn refused_in_a_pause(name: &str) -> (Site, String) {
     let (site, redrive, [_, pause]) = refused_without_parking(name).await;
-    site.notices_and_tick(&pause).await;
-    let [_, error] = site.run(&redrive, 5).await;
+    site.agreeing_then_tick(&pause).await;
+    let error = site.agreeing(&redrive, 5).await.stderr;
     (site, error)
 }
 
 async fn handler_that_upserts() {
     let (site, error) = refused_in_a_pause("unparked-and-upserted").await;
     let help = error.lines().find(|line| line.contains("only upserts")).expect(&error);
-    site.notices_and_tick(commands(help)[0]).await;
+    site.agreeing_then_tick(commands(help)[0]).await;
     section().assert_says("If you pause the stream, run `resume` once the redrive has succeeded");
-    site.notices_and_tick("resume").await;
+    site.agreeing_then_tick("resume").await;
     site.assert_replayed();
     confirm_the_fix(&site).await;
 }

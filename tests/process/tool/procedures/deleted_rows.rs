@@ -94,7 +94,7 @@ async fn find_lost_checkpoints(site: &Site, log: &str) -> Checkpoints {
     let step = section().whole_step(2);
     let phrase = step.code_after("take the newest line that says");
     step.assert_says("but `status` shows no CHECKPOINT for it, take its newest line");
-    let [status, _] = site.run("status --json", 0).await;
+    let status = site.agreeing("status --json", 0).await.stdout;
     let status: Value = serde_json::from_str(&status).unwrap();
 
     let lines = ended_leases(log);
@@ -122,16 +122,16 @@ async fn rebuild(site: &Site, lost: &Checkpoints, lost_at: Timestamp) {
     // The reader had caught up, so its lag was a few seconds.
     let time = lost_at - secs(5);
     let steps = Section::of(PAGE, "Rebuild the positions").replace("'2h ago'", &time.to_string());
-    site.notices_and_tick(&command_of(&steps, 3)).await;
+    site.agreeing_then_tick(&command_of(&steps, 3)).await;
 
     let known = lost.iter().filter_map(|(shard, it)| Some((shard, it.as_deref()?)));
     let (finished, open): (Vec<_>, Vec<_>) = known.partition(|(_, it)| *it == SHARD_END);
     let to_its_end = steps.code_after("were read to their end. Run");
     for (shard, _) in finished {
-        site.notices_and_tick(&to_its_end.replace("SHARD", shard)).await;
+        site.agreeing_then_tick(&to_its_end.replace("SHARD", shard)).await;
     }
     for (shard, checkpoint) in open {
-        site.notices_and_tick(&reset_to(&steps, 4, shard, checkpoint)).await;
+        site.agreeing_then_tick(&reset_to(&steps, 4, shard, checkpoint)).await;
     }
 }
 
@@ -139,12 +139,12 @@ async fn rebuild(site: &Site, lost: &Checkpoints, lost_at: Timestamp) {
 async fn set_the_positions(site: &Site, log: &str, lost_at: Timestamp) -> bool {
     let section = section();
     site.tick().await;
-    section.assert_shows("status", &site.run("status", 0).await[0]);
+    section.assert_shows("status", &site.agreeing("status", 0).await.stdout);
     section.assert_says("`resume` refuses while a shard has no row");
-    assert_has(&site.run("resume", 5).await[1], &["\"Deleted rows\""]);
+    assert_has(&site.agreeing("resume", 5).await.stderr, &["\"Deleted rows\""]);
 
     section.step(1).assert_says("Expect a warning that the stream is already paused");
-    assert_has(&site.notices_and_tick(&command_of(&section, 1)).await, &["already"]);
+    assert_has(&site.agreeing_then_tick(&command_of(&section, 1)).await.stderr, &["already"]);
     let lost = find_lost_checkpoints(site, log).await;
 
     section.whole_step(3).assert_says(
@@ -156,7 +156,7 @@ async fn set_the_positions(site: &Site, log: &str, lost_at: Timestamp) -> bool {
         section.assert_says("the command above refuses its children, and names their ancestor");
         let (child, checkpoint) = lost.last_key_value().unwrap();
         let reset = reset_to(&section, 3, child, checkpoint.as_ref().unwrap());
-        assert_has(&site.run(&reset, 5).await[1], &["ancestor", SHARD]);
+        assert_has(&site.agreeing(&reset, 5).await.stderr, &["ancestor", SHARD]);
     }
     if has_finished || lost.values().any(Option::is_none) {
         rebuild(site, &lost, lost_at).await;
@@ -165,7 +165,7 @@ async fn set_the_positions(site: &Site, log: &str, lost_at: Timestamp) -> bool {
 
     for (shard, checkpoint) in &lost {
         let reset = reset_to(&section, 3, shard, checkpoint.as_ref().unwrap());
-        let printed = site.run(&reset, 0).await.concat();
+        let printed = site.agreeing(&reset, 0).await.text();
         section.assert_shows(&command_of(&section, 3), &printed);
         site.tick().await;
     }
@@ -174,7 +174,7 @@ async fn set_the_positions(site: &Site, log: &str, lost_at: Timestamp) -> bool {
 
 async fn resume(site: &Site) {
     let resume = command_of(&section(), 4);
-    section().assert_shows(&resume, &site.run(&resume, 0).await.concat());
+    section().assert_shows(&resume, &site.agreeing(&resume, 0).await.text());
 }
 
 fn changes(keys: &[&str], value: u64) -> Vec<Value> {
@@ -256,7 +256,7 @@ async fn records_of_parked_keys_keep_their_order() {
     assert!(set_the_positions(&site, &log, lost_at).await);
     section().step(4).assert_says("[what else the rows held](#what-else-the-rows-held)");
     let lost = Section::of(PAGE, "What else the rows held");
-    site.notices_and_tick(lost.code_after("| [Parked keys]")).await;
+    site.agreeing_then_tick(lost.code_after("| [Parked keys]")).await;
     resume(&site).await;
     site.tick_and_assert_right().await;
     site.assert_nothing_waits().await;

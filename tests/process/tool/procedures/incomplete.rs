@@ -26,10 +26,10 @@ async fn overtaken_records_are_dropped_in_rounds(arn: &str, keys: u32, size: u32
 
     site.edit_with("/^[0-9]/d");
     for _ in 1..rounds {
-        let [_, error] = site.run("redrive --edit --apply --out-of-order", 1).await;
+        let error = site.agreeing("redrive --edit --apply --out-of-order", 1).await.stderr;
         assert_has(&error, &["which the editor did not show", "repeat this command"]);
     }
-    site.notices("redrive --edit --apply --out-of-order").await;
+    site.agreeing("redrive --edit --apply --out-of-order", 0).await;
     assert!(site.handled().copy.is_empty(), "{:?}", site.handled().copy);
 }
 
@@ -59,23 +59,23 @@ async fn unpark_refuses_a_dead_letter_queue_before_it_receives() {
     }
     site.tick().await;
     site.edit_with("s/true/false/");
-    site.notices("redrive").await;
+    site.agreeing("redrive", 0).await;
     for line in ["redrive --unpark", "redrive --unpark --edit --apply"] {
         assert_has(
-            &site.run(line, 5).await[1],
+            &site.agreeing(line, 5).await.stderr,
             &["RedrivePolicy", "remove the policy", "dead letters"],
         );
     }
     assert!(dead.bodies().await.is_empty());
 
     // This receive is one too many.
-    site.notices("redrive").await;
+    site.agreeing("redrive", 0).await;
     queue.set_redrive_policy("").await;
     assert_has(
-        &site.notices(&format!("redrive --from {} --edit --apply", dead.arn)).await,
+        &site.agreeing(&format!("redrive --from {} --edit --apply", dead.arn), 0).await.stderr,
         &["10 records applied"],
     );
-    site.notices("redrive --unpark --apply").await;
+    site.agreeing("redrive --unpark --apply", 0).await;
     site.assert_right();
 }
 
@@ -92,13 +92,13 @@ async fn edit_of_a_record_that_is_gone_fails_and_keeps_the_text() {
     for line in ["redrive --edit --apply", "redrive --edit --apply --unpark"] {
         site.write(json!({ "key": "a", "value": 1, "bad": true })).await;
         site.tick().await;
-        let [_, error] = site.run(line, 1).await;
+        let error = site.agreeing(line, 1).await.stderr;
         assert_has(&error, &["matched no record"]);
         assert_has(
             &std::fs::read_to_string(error.rsplit('"').nth(1).unwrap()).unwrap(),
             &["false"],
         );
-        assert_has(&site.notices("parked").await, &["1 key"]);
+        assert_has(&site.agreeing("parked", 0).await.stderr, &["1 key"]);
     }
 }
 
@@ -112,16 +112,16 @@ async fn advice_makes_a_whole_aggregate_editable() {
     site.write(json!({ "key": "key", "value": 1, "bad": true })).await;
     site.tick().await;
     site.edit_with("s/true/false/");
-    site.notices("redrive --edit --apply").await;
+    site.agreeing("redrive --edit --apply", 0).await;
     let change = |value| json!({ "key": "key", "value": value, "bad": value == 2 }).to_string();
     put(&site.world, &Aggregate::default().user("key", change(2)).user("key", change(3)).seal())
         .await;
     site.tick().await;
 
     let unpack = "--apply --deaggregate --keep-going";
-    assert_has(&site.run("redrive --edit --apply --unpark", 5).await[1], &[unpack]);
-    site.run(&format!("redrive {unpack}"), 1).await;
-    site.notices("redrive --edit --apply --unpark").await;
+    assert_has(&site.agreeing("redrive --edit --apply --unpark", 5).await.stderr, &[unpack]);
+    site.agreeing(&format!("redrive {unpack}"), 1).await;
+    site.agreeing("redrive --edit --apply --unpark", 0).await;
     assert_eq!((site.handled().copy["key"], site.handled().totals["key"]), (3, 3));
 }
 
@@ -129,7 +129,7 @@ async fn advice_makes_a_whole_aggregate_editable() {
 #[ignore = "needs moto (Python): make test-all"]
 async fn mappings_prefix_in_a_bucket_is_named() {
     let site = parking_in(&bucket("of-a-mapping").await.arn).await;
-    let warning = site.notices("redrive --include-mapping").await;
+    let warning = site.agreeing("redrive --include-mapping", 0).await.stderr;
     assert_has(
         &warning,
         &["s3://of-a-mapping/aws/lambda/UUID/", "--from mapping.jsonl --include-mapping"],

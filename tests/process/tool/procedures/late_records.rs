@@ -27,7 +27,7 @@ async fn give_up_a_malformed_record(site: &mut Site) {
 
 /// Types a command, and compares its output with the section's sample.
 async fn type_as_shown(site: &Site, section: &Section, command: &str) {
-    section.assert_shows(command, &site.notices_and_tick(command).await);
+    section.assert_shows(command, &site.agreeing_then_tick(command).await.stderr);
 }
 
 async fn assert_totals_are_right(site: &Site) {
@@ -67,11 +67,11 @@ async fn record_is_skipped_now_and_redriven_later() {
     let command = |name| commands.iter().find(|it| it.starts_with(name)).unwrap();
     let section = Section::of("repairs", "Skip now and redrive later");
     section.assert_says("run only `skip`, without a pause");
-    site.notices_and_tick(command("skip")).await;
+    site.agreeing_then_tick(command("skip")).await;
 
     site.edit_with("s/true/false/");
     let option = section.code_after("command later, and add");
-    site.notices(&format!("{} {option}", command("redrive"))).await;
+    site.agreeing(&format!("{} {option}", command("redrive")), 0).await;
     assert_totals_are_right(&site).await;
 }
 
@@ -81,14 +81,14 @@ async fn dropped_record_is_corrected_later() {
     for command in
         ["pause --wait", "skip 0 --output file", "redrive --from file --edit --apply", "resume"]
     {
-        site.notices_and_tick(command).await;
+        site.agreeing_then_tick(command).await;
     }
     assert_eq!(site.handled().totals["a"], 1);
 
     site.edit_with("s/true/false/");
     let section = Section::of("repairs", "Marked records");
     let options = section.code_after("**To correct a record that you dropped earlier,**");
-    site.notices(&format!("redrive --from file {options}")).await;
+    site.agreeing(&format!("redrive --from file {options}"), 0).await;
     assert_totals_are_right(&site).await;
 }
 
@@ -96,9 +96,9 @@ async fn last_step_of_wrong_totals() {
     let site = overtaken_in("late-after-wrong-totals").await;
     let section = Section::of("wrong-data", "Wrong totals");
     for command in [1, 7].into_iter().flat_map(|step| section.whole_step(step).commands()) {
-        site.notices_and_tick(&command).await;
+        site.agreeing_then_tick(&command).await;
     }
-    site.notices(&format!("redrive --apply {}", section.step(7).code())).await;
+    site.agreeing(&format!("redrive --apply {}", section.step(7).code()), 0).await;
     assert_totals_are_right(&site).await;
 }
 
@@ -107,7 +107,7 @@ async fn records_of_a_window_go_to_another_function() {
     site.set("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", 60);
     let section = Section::of("guides/windows", "Repairs");
     let option = section.code_after("With either of those two, also add");
-    site.notices(&format!("redrive --apply --handler lambda:other {option}")).await;
+    site.agreeing(&format!("redrive --apply --handler lambda:other {option}"), 0).await;
     assert_totals_are_right(&site).await;
 }
 
@@ -120,12 +120,12 @@ async fn record_in_doubt_is_deleted() {
     site.write(json!({ "key": "a", "value": 1 })).await;
     site.tick().await;
     site.reject(|_| false);
-    site.notices("reset --to trim_horizon --apply").await;
+    site.agreeing("reset --to trim_horizon --apply", 0).await;
     site.write_new_values().await;
     site.tick().await;
 
     let section = Section::of("exactly-once", "Redrives");
-    site.notices(section.code_after("Wait until the reader has caught up, and then run")).await;
+    site.agreeing(section.code_after("Wait until the reader has caught up, and then run"), 0).await;
     assert_eq!(ledger::committed(&site).await, site.written());
     site.assert_nothing_waits().await;
 }
@@ -148,7 +148,7 @@ async fn parked_keys_are_released() {
     let mut site = parking_in(&bucket("late-and-parked").await.arn).await;
     give_up_old_values(&mut site).await;
     for command in Section::of("repairs", "Parked keys").commands() {
-        site.notices_and_tick(&command).await;
+        site.agreeing_then_tick(&command).await;
     }
     site.assert_right();
     site.assert_nothing_waits().await;
@@ -171,16 +171,16 @@ async fn overtaken_records_are_replayed(is_in_a_file: bool) {
     let section = Section::of("repairs", "Overtaken records");
     let [pause, mut redrive, resume] = section.commands().try_into().unwrap();
     if is_in_a_file {
-        site.notices("redrive --export FILE").await;
-        site.notices("redrive --apply --handler jsonl:moved").await;
+        site.agreeing("redrive --export FILE", 0).await;
+        site.agreeing("redrive --apply --handler jsonl:moved", 0).await;
         redrive = format!("{redrive} {}", section.code_after("If the records are in a file, add"));
     }
 
-    site.notices_and_tick(&pause).await;
-    assert_has(&site.notices_and_tick(&redrive).await, &["2 records applied"]);
+    site.agreeing_then_tick(&pause).await;
+    assert_has(&site.agreeing_then_tick(&redrive).await.stderr, &["2 records applied"]);
     section.assert_says("Your data can have old values until the LAG");
     site.assert_old_values();
-    section.assert_shows(&resume, &site.run(&resume, 0).await.concat());
+    section.assert_shows(&resume, &site.agreeing(&resume, 0).await.text());
     site.tick().await;
     site.assert_replayed();
     site.assert_nothing_waits().await;

@@ -21,7 +21,7 @@ async fn staying_after_a_cut_counts_each_record_once() {
     site.write(json!({ "key": "dropped", "value": 1, "hours_ago": 1 })).await;
     site.tick().await;
     assert_eq!(Vec::from_iter(site.handled().copy.into_keys()), ["counted"]);
-    site.notices("pause --wait").await;
+    site.agreeing("pause --wait", 0).await;
     site.write(json!({ "key": "unread", "value": 1, "hours_ago": 0 })).await;
 
     let steps = Section::of("guides/leaving", "Stay after all")
@@ -29,7 +29,7 @@ async fn staying_after_a_cut_counts_each_record_once() {
         .replace("2026-12-01T12:15:00Z", &(cut - secs(300)).to_string());
     site.set("LEASEHOLD_FILTER", filter(steps.step(2).code()));
     for command in steps.commands() {
-        site.notices(&command).await;
+        site.agreeing(&command, 0).await;
     }
     site.tick_and_assert_right().await;
 }

@@ -2,11 +2,13 @@
 
 use super::page::{Section, command_in};
 use super::site::Site;
+use crate::tool::fixture::{ANY_CODE, Finished};
 
 /// How both the refusal and the warning of `reset` say that records have expired.
 pub(super) const EXPIRED: &str = "reaches back to";
 
-/// Types the section's commands, and calls `delete` with each line that has the words `deletion`.
+/// Types the section's commands, agrees to their questions, and calls `delete` with each line that has the words
+/// `deletion`.
 ///
 /// # Errors
 /// The standard error of the command at which the operator stopped.
@@ -22,7 +24,8 @@ pub(super) async fn follow(
             delete(line).await;
         }
         let Some(command) = command_in(line).or_else(|| command_of_step(line)) else { continue };
-        let (code, [plan, notices]) = site.attempt(&command).await;
+        let Finished { code, stdout: plan, stderr: notices, .. } =
+            site.agreeing(&command, ANY_CODE).await;
 
         // Inside a chain, the next command starts before anybody has read a warning.
         let is_read = is_dry_run(&command) && !line.ends_with("&&");

@@ -32,7 +32,7 @@ fn redrive_and_replay() -> [String; 2] {
 async fn stop_at_overtaken_records(site: &Site) -> String {
     let [redrive, replay] = redrive_and_replay();
     let before = site.handled();
-    let [_, error] = site.run(&redrive, 5).await;
+    let error = site.agreeing(&redrive, 5).await.stderr;
     assert_eq!(site.handled(), before);
 
     section().replace("2026-12-29T08:59:50.918Z", OMISSION).assert_shows(&redrive, &error);
@@ -44,13 +44,13 @@ async fn stop_at_overtaken_records(site: &Site) -> String {
 async fn redrive_with_a_replay(site: &Site) -> String {
     stop_at_overtaken_records(site).await;
     let [_, replay] = redrive_and_replay();
-    site.notices_and_tick(&replay).await
+    site.agreeing_then_tick(&replay).await.stderr
 }
 
 /// Step 4, before which the operator's pause must still hold.
 async fn resume(site: &Site) {
-    assert_has(&site.run("status", 0).await[0], &["PAUSED"]);
-    site.notices_and_tick(&command_of_step(4)).await;
+    assert_has(&site.agreeing("status", 0).await.stdout, &["PAUSED"]);
+    site.agreeing_then_tick(&command_of_step(4)).await;
 }
 
 /// A stack of *Before production* that has a retry limit and does not park keys, with a stream that has a past.
@@ -88,8 +88,8 @@ impl Outage {
     /// Step 1, after which the producer goes on.
     async fn pause(&mut self) {
         self.history.seek_by_age(&self.site).await;
-        assert_has(&self.site.run("status", 0).await[0], &["A REDRIVE"]);
-        self.site.notices(&command_of_step(1)).await;
+        assert_has(&self.site.agreeing("status", 0).await.stdout, &["A REDRIVE"]);
+        self.site.agreeing(&command_of_step(1), 0).await;
         self.write_and_run(0, [put("in-the-pause", 1)]).await;
     }
 
@@ -160,7 +160,7 @@ async fn first_help_gives_a_handler_that_counts_exact_totals() {
     let site = &outage.site;
     let error = stop_at_overtaken_records(site).await;
     let help = error.lines().find(|line| line.contains("only counts")).expect(&error);
-    site.notices_and_tick(commands(help)[0]).await;
+    site.agreeing_then_tick(commands(help)[0]).await;
     resume(site).await;
     assert_eq!(site.handled().totals, site.written().totals);
     site.assert_nothing_waits().await;
@@ -180,7 +180,7 @@ async fn repair_the_replayed_originals(mut outage: Outage) {
     let paragraph = malformed_records();
     paragraph.assert_says("its item may go back to an older value");
     assert_eq!(outage.site.handled().copy["newest"], 1);
-    assert_has(&outage.site.run("status", 0).await[0], &["A REDRIVE"]);
+    assert_has(&outage.site.agreeing("status", 0).await.stdout, &["A REDRIVE"]);
 
     paragraph.assert_says("Once the reader has caught up, [repair that record without a replay]");
     assert_eq!(drop_or_correct_waiting_records(&mut outage.site).await, ["overtaken"]);
@@ -212,9 +212,9 @@ async fn malformed_records_in_the_redrive() {
     let [_, replay] = redrive_and_replay();
     let page = malformed_records();
     let option = page.code_after("stops at a malformed record,** add");
-    assert_has(&outage.site.run(&replay, 1).await[1], &[option]);
+    assert_has(&outage.site.agreeing(&replay, 1).await.stderr, &[option]);
     page.assert_says("and exits with 1. Do not repeat it, but resume the stream.");
-    outage.site.run(&format!("{replay} {option}"), 1).await;
+    outage.site.agreeing(&format!("{replay} {option}"), 1).await;
     resume(&outage.site).await;
     repair_the_replayed_originals(outage).await;
 }
@@ -235,7 +235,10 @@ async fn expired_start_stops_the_steps_before_the_redrive() {
     outage.pause().await;
 
     let [_, replay] = redrive_and_replay();
-    assert_has(&outage.site.run(&replay, 5).await[1], &["expired", "\"Repair without a replay\""]);
+    assert_has(
+        &outage.site.agreeing(&replay, 5).await.stderr,
+        &["expired", "\"Repair without a replay\""],
+    );
     assert_eq!(outage.site.handled().copy["a"], 2);
 }
 
@@ -250,8 +253,8 @@ async fn parked_keys_are_released_within_the_pause() {
 
     let [redrive, _] = redrive_and_replay();
     section().step(3).assert_says("Add `--unpark` if `status` says `PARKED`");
-    assert_has(&outage.site.run("status", 0).await[0], &["PARKED"]);
-    outage.site.notices_and_tick(&format!("{redrive} --unpark")).await;
+    assert_has(&outage.site.agreeing("status", 0).await.stdout, &["PARKED"]);
+    outage.site.agreeing_then_tick(&format!("{redrive} --unpark")).await;
     assert!(!outage.site.handled().copy.contains_key("in-the-pause"));
 
     resume(&outage.site).await;
@@ -274,7 +277,7 @@ async fn view_of_a_table_is_repaired_with_transactions() {
     shop.site.tick().await;
 
     let site = &shop.site;
-    site.notices_and_tick(&command_of_step(1)).await;
+    site.agreeing_then_tick(&command_of_step(1)).await;
     let notices = redrive_with_a_replay(site).await;
     assert_eq!(shop.view().await["overtaken"], 1);
     Section::of("repairs", "Overtaken records").assert_says("applied again, and asks once");

@@ -22,7 +22,7 @@ async fn block_on_a_large_record(site: &mut Site) {
     site.write(json!({ "key": "a", "value": 1 })).await;
     site.write(large("b", 212_000)).await;
     site.tick_until_blocked(&[]).await;
-    assert_has(&site.run("inspect 0", 0).await[0], &[TOO_LARGE]);
+    assert_has(&site.agreeing("inspect 0", 0).await.stdout, &[TOO_LARGE]);
 }
 
 #[tokio::test]
@@ -33,12 +33,15 @@ async fn skip_saves_a_large_record_in_a_file() {
     site.go_to_production(&queue.arn);
     block_on_a_large_record(&mut site).await;
 
-    let printed = site.run("skip 0", 0).await.concat();
+    let printed = site.agreeing("skip 0", 0).await.text();
     assert_has(&printed, &["too large for a message", "a file gets the skipped records"]);
     let file = printed.split_whitespace().find(|word| word.ends_with(".jsonl")).unwrap();
     site.reject(|_| false);
-    assert_has(&site.notices("redrive --apply --out-of-order").await, &["1 record applied"]);
-    site.notices(&format!("redrive --from {file} --apply --out-of-order")).await;
+    assert_has(
+        &site.agreeing("redrive --apply --out-of-order", 0).await.stderr,
+        &["1 record applied"],
+    );
+    site.agreeing(&format!("redrive --from {file} --apply --out-of-order"), 0).await;
     site.assert_right();
 }
 
@@ -53,8 +56,8 @@ async fn bucket_takes_the_large_record_that_a_topic_could_not() {
     site.go_to_production(&bucket("large-records").await.arn);
     site.tick().await;
     site.reject(|_| false);
-    site.notices(&format!("redrive --from {} --apply --out-of-order", subscriber.arn)).await;
-    site.notices("redrive --apply --out-of-order").await;
+    site.agreeing(&format!("redrive --from {} --apply --out-of-order", subscriber.arn), 0).await;
+    site.agreeing("redrive --apply --out-of-order", 0).await;
     site.assert_right();
 }
 
@@ -73,7 +76,7 @@ async fn large_change_of_a_parked_item_waits_for_the_repair() {
     site.tick_until_status_says("repair the parked keys").await;
 
     site.reject(|_| false);
-    site.notices("redrive --apply --unpark").await;
+    site.agreeing("redrive --apply --unpark", 0).await;
     site.tick_and_assert_right().await;
 }
 
@@ -97,8 +100,11 @@ async fn message_without_a_payload_is_redriven_from_the_stream() {
     let records = site.world.kinesis.records(STREAM).await;
     let arrived_at = records[SHARD][0].approximate_arrival_timestamp.unwrap().to_millis().unwrap();
     let until = format!("until {}", Timestamp::from_millis(arrived_at) + secs(24 * 3_600));
-    assert_has(&site.notices("redrive").await, &["ONLY IN THE STREAM: 1 record", &until]);
+    assert_has(
+        &site.agreeing("redrive", 0).await.stderr,
+        &["ONLY IN THE STREAM: 1 record", &until],
+    );
     site.reject(|_| false);
-    site.notices("redrive --apply --out-of-order").await;
+    site.agreeing("redrive --apply --out-of-order", 0).await;
     site.assert_right();
 }

@@ -44,14 +44,14 @@ async fn wrong_record_is_corrected(arn: &str, healthy: u32, batch_size: u32) {
     site.tick().await;
 
     site.edit_with("s/:0/:77/");
-    let [_, error] = site.run(&format!("{UNPARK} --edit"), 1).await;
+    let error = site.agreeing(&format!("{UNPARK} --edit"), 1).await.stderr;
     assert_has(&error, &["no key was released", "`leasehold redrive --edit --apply --unpark`"]);
     assert!(!error.contains("--from") && !error.contains("Pausing"), "{error}");
     let typed = error.rsplit('"').nth(1).unwrap();
     assert_has(&std::fs::read_to_string(typed).unwrap(), &[":77"]);
 
     site.edit_with("s/true/false/");
-    let notices = site.notices(&format!("{UNPARK} --edit")).await;
+    let notices = site.agreeing(&format!("{UNPARK} --edit"), 0).await.stderr;
     let applied = format!("{} records applied", healthy + 1);
     assert_has(
         &notices,
@@ -62,30 +62,33 @@ async fn wrong_record_is_corrected(arn: &str, healthy: u32, batch_size: u32) {
 
 async fn operators_pause_stays() {
     let mut site = after_a_bad_release(&bucket("rolled-back").await.arn).await;
-    site.notices("pause").await;
-    let [plan, _] = site.run("redrive --unpark", 0).await;
+    site.agreeing("pause", 0).await;
+    let plan = site.agreeing("redrive --unpark", 0).await.stdout;
     assert_has(&plan, &["add --apply", "release all parked keys"]);
-    let notices = site.notices(UNPARK).await;
+    let notices = site.agreeing(UNPARK, 0).await.stderr;
     assert!(notices.ends_with("orders stays PAUSED until `leasehold resume`.\n"), "{notices}");
-    assert_eq!(site.notices("resume").await, "");
+    assert_eq!(site.agreeing("resume", 0).await.stderr, "");
     assert_repaired(&mut site).await;
 }
 
 async fn redrive_and_resume_name_the_command() {
     let mut site = after_a_bad_release(&bucket("still-parked").await.arn).await;
     for line in ["status", "redrive"] {
-        let [out, _] = site.run(line, 0).await;
+        let out = site.agreeing(line, 0).await.stdout;
         assert!(
             out.contains(&format!("run `leasehold {UNPARK}`")) && !out.contains("add --apply"),
             "{out}"
         );
     }
-    site.notices("pause").await;
+    site.agreeing("pause", 0).await;
     for line in ["parked", "redrive --apply", "resume"] {
         let command = format!("run `leasehold {UNPARK}`");
-        assert_has(&site.notices(line).await, &["2 keys of orders are still parked", &command]);
+        assert_has(
+            &site.agreeing(line, 0).await.stderr,
+            &["2 keys of orders are still parked", &command],
+        );
     }
-    let [json, _] = site.run(&format!("{UNPARK} --json"), 0).await;
+    let json = site.agreeing(&format!("{UNPARK} --json"), 0).await.stdout;
     assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["released_keys"], 2);
     assert_repaired(&mut site).await;
 }
@@ -94,11 +97,14 @@ async fn ctrl_c_ends_the_pause_and_a_kill_leaves_it_named() {
     let mut site = after_a_bad_release(&bucket("signalled").await.arn).await;
     let error = site.signal_during_pause(UNPARK, "INT").await;
     assert_has(&error, &["no key was released", "pause has ended"]);
-    assert!(!site.run("status", 0).await[0].contains("PAUSED"));
+    assert!(!site.agreeing("status", 0).await.stdout.contains("PAUSED"));
 
     site.signal_during_pause(UNPARK, "KILL").await;
-    assert_has(&site.run("status", 0).await[0], &["PAUSED by redrive --unpark"]);
-    assert_has(&site.notices(UNPARK).await, &["Ended the pause", "Released 2 parked keys"]);
+    assert_has(&site.agreeing("status", 0).await.stdout, &["PAUSED by redrive --unpark"]);
+    assert_has(
+        &site.agreeing(UNPARK, 0).await.stderr,
+        &["Ended the pause", "Released 2 parked keys"],
+    );
     assert_repaired(&mut site).await;
 }
 
@@ -129,10 +135,10 @@ async fn keep_going_does_not_reorder_a_fifo_queue() {
         }
     }
     site.tick().await;
-    let [_, error] = site.run("redrive --apply --keep-going", 1).await;
+    let error = site.agreeing("redrive --apply --keep-going", 1).await.stderr;
     assert_has(&error, &["--keep-going has no effect", "30 keys of orders are still parked"]);
     site.reject(|_| false);
-    site.notices("redrive --apply").await;
+    site.agreeing("redrive --apply", 0).await;
     site.assert_right();
 }
 
@@ -142,15 +148,18 @@ async fn standard_queue_is_edited_and_moved() {
     site.write(json!({ "key": "a", "value": 1, "bad": true })).await;
     site.tick().await;
     site.edit_with("s/true/false/");
-    assert_has(&site.run("redrive --edit --apply --keep-going", 2).await[1], &["its original"]);
-    let notices = site.notices("redrive --edit --apply").await;
+    assert_has(
+        &site.agreeing("redrive --edit --apply --keep-going", 2).await.stderr,
+        &["its original"],
+    );
+    let notices = site.agreeing("redrive --edit --apply", 0).await.stderr;
     assert_has(&notices, &["1 record applied", "`leasehold parked --release KEY` for each key"]);
     assert!(queue.bodies().await.is_empty());
     site.assert_right();
 
     site.write(json!({ "key": "a", "value": 2 })).await;
     site.tick().await;
-    let notices = site.notices("redrive --apply --handler jsonl:old").await;
+    let notices = site.agreeing("redrive --apply --handler jsonl:old", 0).await.stderr;
     assert_has(&notices, &[r#"1 record moved to "old", unhandled"#]);
 }
 
@@ -158,9 +167,9 @@ async fn standard_queue_is_edited_and_moved() {
 async fn key_is_released_only_after_its_redrive(arn: String) {
     let mut site = after_a_bad_release(&arn).await;
     let release = "parked --release a";
-    assert_has(&site.scripted(release, 5).await[1], &["OVERTAKE", "`leasehold pause --wait`"]);
+    assert_has(&site.scripted(release, 5).await.stderr, &["OVERTAKE", "`leasehold pause --wait`"]);
     site.scripted("pause --wait", 0).await;
-    assert_has(&site.scripted(release, 5).await[1], &["wait in", "redrive first"]);
+    assert_has(&site.scripted(release, 5).await.stderr, &["wait in", "redrive first"]);
     for line in ["redrive --apply", release, "parked --release b", "resume"] {
         site.scripted(line, 0).await;
     }
@@ -188,7 +197,7 @@ async fn unpark_waits_for_the_batches_of_the_old_table() {
     site.write(json!({ "key": "a", "value": 3 })).await;
     site.tick().await;
 
-    let [_, error] = site.run(&format!("--table renamed {UNPARK} --yes"), 5).await;
+    let error = site.agreeing(&format!("--table renamed {UNPARK} --yes"), 5).await.stderr;
     assert!(site.handled().totals.is_empty());
     let help = error.lines().find(|line| line.contains("older table")).expect(&error);
     let advised = help.split('`').nth(1).unwrap();
@@ -212,18 +221,22 @@ async fn bulk_write_accepts_parked_records_one_at_a_time() {
     site.write_new_values().await;
     site.tick().await;
     site.refuse_repeated_keys();
-    assert_has(&site.run(UNPARK, 1).await[1], &["a repeated key", "no key was released"]);
+    assert_has(&site.agreeing(UNPARK, 1).await.stderr, &["a repeated key", "no key was released"]);
 
     Section::of("repairs", "Parked keys").assert_says("add `--batch-size 1`");
-    site.notices(&format!("{UNPARK} --batch-size 1")).await;
+    site.agreeing(&format!("{UNPARK} --batch-size 1"), 0).await;
     assert_repaired(&mut site).await;
 }
 
 #[tokio::test]
 async fn unpark_refuses_what_could_leave_a_record() {
     let mut site = Site::start().await;
-    site.set("AWS_ENDPOINT_URL", site.world.dynamo.url());
-    assert_has(&site.run(&format!("{UNPARK} --from -"), 2).await[1], &["LEASEHOLD_ON_FAILURE"]);
+    let dynamo = site.world.dynamo.url();
+    site.set("AWS_ENDPOINT_URL", dynamo);
+    assert_has(
+        &site.agreeing(&format!("{UNPARK} --from -"), 2).await.stderr,
+        &["LEASEHOLD_ON_FAILURE"],
+    );
     let bucket = "arn:aws:s3:::failed";
     let refusals = [
         (bucket, "--from -", "leave --from out"),
@@ -237,6 +250,9 @@ async fn unpark_refuses_what_could_leave_a_record() {
     ];
     for (destination, options, part) in refusals {
         site.set("LEASEHOLD_ON_FAILURE", destination);
-        assert_has(&site.run(&format!("{UNPARK} {options}"), 2).await[1], &["--unpark", part]);
+        assert_has(
+            &site.agreeing(&format!("{UNPARK} {options}"), 2).await.stderr,
+            &["--unpark", part],
+        );
     }
 }

@@ -75,14 +75,14 @@ async fn outage_needs_no_repair(heading: &str, destination: &str) {
     site.write_new_values().await;
     site.tick_and_assert_right().await;
     site.assert_nothing_waits().await;
-    assert_has(&site.run("redrive", 0).await.concat(), &["0 batches with 0 records"]);
+    assert_has(&site.agreeing("redrive", 0).await.text(), &["0 batches with 0 records"]);
 
     // The same settings do let the shard pass a record that the handler reports as invalid.
     site.write(json!({ "key": "malformed", "value": 1, "bad": true })).await;
     site.write(json!({ "key": "a", "value": 3 })).await;
     site.tick().await;
     assert_eq!(site.handled().copy, [("a".to_owned(), 3)].into());
-    assert_has(&site.run("redrive", 0).await.concat(), &["1 batch with 1 record"]);
+    assert_has(&site.agreeing("redrive", 0).await.text(), &["1 batch with 1 record"]);
 }
 
 #[tokio::test]

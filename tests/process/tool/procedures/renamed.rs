@@ -58,7 +58,7 @@ async fn copy_the_old_positions(shard: Shard) {
     let section = Section::of("deploy", "A renamed reader has skipped records");
     let mut notices = String::new();
     for (value, command) in (1..).zip(section.replace("OLD", TABLE).commands()) {
-        notices += &site.notices(&command).await;
+        notices += &site.agreeing(&command, 0).await.stderr;
         site.write(json!({ "key": "live", "value": value })).await;
         log += &site.tick().await;
     }

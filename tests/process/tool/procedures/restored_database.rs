@@ -42,7 +42,7 @@ async fn skip_a_record(site: &mut Site, hours_ago: i64) {
     site.reject(|_| true);
     site.write(json!({ "key": "waiting", "value": 1, "hours_ago": hours_ago })).await;
     site.tick_until_blocked(&[]).await;
-    site.notices(&format!("skip 0 --output {FILE}")).await;
+    site.agreeing(&format!("skip 0 --output {FILE}"), 0).await;
     site.reject(|_| false);
 }
 
@@ -57,7 +57,7 @@ async fn handler_that_counts_with_stored_ids(in_a_queue: bool) {
         site.reject(|_| true);
         write_and_run(&mut site, "waiting", 1, 5).await;
         site.reject(|_| false);
-        site.notices(&format!("redrive --export {FILE}")).await;
+        site.agreeing(&format!("redrive --export {FILE}"), 0).await;
         "redrive --apply"
     } else {
         skip_a_record(&mut site, 5).await;
@@ -66,24 +66,24 @@ async fn handler_that_counts_with_stored_ids(in_a_queue: bool) {
     };
     write_and_run(&mut site, "a", 1, 3).await;
     let backup = site.back_up_database();
-    site.notices(&format!("{redrive_file} --out-of-order")).await;
+    site.agreeing(&format!("{redrive_file} --out-of-order"), 0).await;
     write_and_run(&mut site, "a", 2, 1).await;
     site.assert_right();
 
-    site.notices("pause --wait").await;
+    site.agreeing("pause --wait", 0).await;
     site.restore_database(backup);
     history.seek_by_age(&site).await;
     section().assert_says("(steps 3, 5 and 7 of [Replay](#replay))");
     for step in [3, 5, 7] {
         for command in replay_from(&history, 3).whole_step(step).commands() {
-            site.notices_and_tick(&command).await;
+            site.agreeing_then_tick(&command).await;
         }
     }
     section().assert_says("**The replay misses an older record");
     assert_eq!(site.handled().totals, [("a".to_owned(), 2)].into());
 
-    assert_has(&site.run(redrive, 5).await[1], &["--unconfirmed apply"]);
-    site.notices(&after_a_restore(redrive)).await;
+    assert_has(&site.agreeing(redrive, 5).await.stderr, &["--unconfirmed apply"]);
+    site.agreeing(&after_a_restore(redrive), 0).await;
     site.assert_right();
     site.assert_nothing_waits().await;
 }
@@ -107,20 +107,20 @@ async fn replay_of_upserts_passes_the_marks() {
     write_and_run(&mut site, "before", 1, 5).await;
     let backup = site.back_up_database();
     skip_a_record(&mut site, 2).await;
-    site.notices(&format!("redrive --from {FILE} --apply --out-of-order")).await;
+    site.agreeing(&format!("redrive --from {FILE} --apply --out-of-order"), 0).await;
     write_and_run(&mut site, "waiting", 2, 1).await;
 
-    site.notices("pause --wait").await;
+    site.agreeing("pause --wait", 0).await;
     site.restore_database(backup);
     history.seek_by_age(&site).await;
     section().assert_says("those duplicates do no harm. Follow [Replay](#replay).");
     for mut command in replay_from(&history, 3).commands() {
         if command.starts_with("redrive") {
             command += &format!(" --from {FILE}");
-            site.run(&command, 5).await;
+            site.agreeing(&command, 5).await;
             command = after_a_restore(&command);
         }
-        site.notices_and_tick(&command).await;
+        site.agreeing_then_tick(&command).await;
     }
     assert_eq!(site.handled().copy, site.written().copy);
     site.assert_nothing_waits().await;

@@ -5,6 +5,7 @@ use leasehold_testkit::proxy::{Error, Gate, Rule};
 use super::new_stream::commands;
 use super::parked::assert_has;
 use super::shop::{BACKFILL, Shop, keep_total};
+use crate::tool::fixture::Finished;
 
 const RESET: &str = "reset --to trim_horizon --apply";
 
@@ -30,7 +31,7 @@ async fn drain_and_move(shop: &Shop) {
     let error = shop.site.failing_tick().await;
     assert_eq!(shop.total().await, 340);
     assert_eq!(commands(&error).last(), Some(&RESET));
-    shop.site.notices(RESET).await;
+    shop.site.agreeing(RESET, 0).await;
     shop.site.tick().await;
     assert_eq!(shop.total().await, 345);
 }
@@ -38,7 +39,7 @@ async fn drain_and_move(shop: &Shop) {
 /// Runs a command whose `calls` of the lease table are denied.
 async fn stop_at(shop: &Shop, line: &str, calls: Rule) {
     let denial = shop.site.world.dynamo_proxy.rule(calls.answer(Error::denied_dynamo("Write")));
-    shop.site.run(line, 4).await;
+    shop.site.agreeing(line, 4).await;
     denial.remove();
 }
 
@@ -54,10 +55,10 @@ fn last_write() -> Rule {
 
 async fn resume_after_a_replacement(resume: &str) {
     let shop = shop_with_handled_orders().await;
-    shop.site.notices("pause").await;
+    shop.site.agreeing("pause", 0).await;
     replace_with_an_unread_order(&shop).await;
 
-    let [report, notes] = shop.site.run(resume, 0).await;
+    let Finished { stdout: report, stderr: notes, .. } = shop.site.agreeing(resume, 0).await;
     assert_has(&report, &["Resumed orders@dynamodb"]);
     assert_has(&notes, &["previous stream"]);
     drain_and_move(&shop).await;
@@ -77,8 +78,8 @@ async fn backfill_that_has_not_begun_its_move_can_be_abandoned() {
     replace_with_an_unread_order(&shop).await;
     shop.site.interrupt_after(&format!("{BACKFILL} --force --yes"), "Pausing").await;
 
-    shop.site.run("resume", 5).await;
-    assert_has(&shop.site.notices("resume --force").await, &["had changed nothing"]);
+    shop.site.agreeing("resume", 5).await;
+    assert_has(&shop.site.agreeing("resume --force", 0).await.stderr, &["had changed nothing"]);
     drain_and_move(&shop).await;
 }
 
@@ -89,7 +90,7 @@ async fn abandoned_backfill_leaves_a_drained_stream_to_the_reset() {
     shop.site.failing_tick().await;
     shop.site.interrupt_after(&format!("{BACKFILL} --force --yes"), "Pausing").await;
 
-    assert_has(&shop.site.notices("resume --force").await, &["had changed nothing"]);
+    assert_has(&shop.site.agreeing("resume --force", 0).await.stderr, &["had changed nothing"]);
     drain_and_move(&shop).await;
 }
 
@@ -99,7 +100,7 @@ async fn refusal_to_resume(shop: &Shop) -> String {
     let view = shop.view().await;
     let mut refusal = String::new();
     for resume in ["resume", "resume --force", "resume", "resume --force"] {
-        [_, refusal] = shop.site.run(resume, 5).await;
+        refusal = shop.site.agreeing(resume, 5).await.stderr;
     }
     shop.site.tick().await;
     assert_eq!(shop.view().await, view);
@@ -113,9 +114,9 @@ async fn finish_a_reset(stops_at: Rule) {
     stop_at(&shop, RESET, stops_at).await;
 
     let refusal = refusal_to_resume(&shop).await;
-    let [status, _] = shop.site.run("status", 0).await;
+    let status = shop.site.agreeing("status", 0).await.stdout;
     assert!(status.contains("DISABLED") && !status.contains("wait until"), "{status}");
-    shop.site.notices(RESET).await;
+    shop.site.agreeing(RESET, 0).await;
     shop.site.tick().await;
     assert_eq!(shop.total().await, 345);
     assert_has(&refusal, &["may have deleted the checkpoints", "run that reset again"]);
@@ -143,16 +144,16 @@ async fn continue_after_a_second_replacement(command: &str) {
         gate.open();
         denial
     };
-    let (_, denial) = tokio::join!(shop.site.run(RESET, 4), deny_later_writes);
+    let (_, denial) = tokio::join!(shop.site.agreeing(RESET, 4), deny_later_writes);
     denial.remove();
     last_write.remove();
     shop.replace_stream();
     shop.order("newest", 1_000).await;
 
-    assert_has(&shop.site.notices(command).await, &["previous stream"]);
+    assert_has(&shop.site.agreeing(command, 0).await.stderr, &["previous stream"]);
     shop.site.failing_tick().await;
     assert_eq!(shop.total().await, 345);
-    shop.site.notices(RESET).await;
+    shop.site.agreeing(RESET, 0).await;
     shop.site.tick().await;
     assert_eq!(shop.total().await, 1_345);
 }
@@ -179,13 +180,13 @@ async fn half_finished_reset_without_its_id_is_not_repeated_as_a_replay() {
 
 async fn refuse_until_a_backfill(shop: &Shop) {
     let refusal = refusal_to_resume(shop).await;
-    let [_, refusal_to_reset] = shop.site.run(RESET, 5).await;
+    let refusal_to_reset = shop.site.agreeing(RESET, 5).await.stderr;
     for text in [refusal, refusal_to_reset] {
         assert_has(&text, &["may have deleted the checkpoints", "backfill --apply"]);
     }
 
     shop.empty_view().await;
-    shop.site.notices(BACKFILL).await;
+    shop.site.agreeing(BACKFILL, 0).await;
     shop.order("later", 1_000).await;
     shop.site.tick().await;
     assert_eq!(shop.total().await, 1_345);

@@ -54,7 +54,7 @@ async fn price_after_a_replay(deletion: Deletion) -> u64 {
     }
     handle_price(&mut site, 3).await;
     for command in site.replay_commands() {
-        site.notices(&command).await;
+        site.agreeing(&command, 0).await;
         if deletion == Deletion::AfterTheReset && command.ends_with("--rewind-only --apply") {
             delete_ids(&site).await;
         }

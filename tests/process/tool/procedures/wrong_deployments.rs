@@ -6,7 +6,6 @@ use aws_sdk_dynamodb::types::AttributeValue;
 use leasehold::time::Timestamp;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::runtime::Invocation;
-use leasehold_testkit::terminal;
 use leasehold_testkit::wait::{until, within};
 use serde_json::{Value, json};
 
@@ -17,6 +16,7 @@ use super::page::Section;
 use super::site::Site;
 use crate::processes::{STREAM, TABLE, final_output, lost_leases, now_ms, secs};
 use crate::tool::SHARD;
+use crate::tool::fixture::ANY_CODE;
 
 /// What the wrong deployment has changed.
 #[derive(Clone, Copy, PartialEq)]
@@ -217,7 +217,7 @@ impl Incident {
         let repair = FilterRepair::begin(&self.site, MISTYPED).await;
         self.choose_runs(false);
         for rewind in repair.rewinds(&self.site, log).await {
-            let notices = self.site.notices(&rewind).await;
+            let notices = self.site.agreeing(&rewind, 0).await.stderr;
             assert!(!notices.contains("warning"), "{rewind}: {notices}");
         }
         repair.resume(&self.site).await;
@@ -344,10 +344,14 @@ async fn with_matches_across_a_reshard(only_counts: bool) {
     let site = &incident.site;
     let (earlier, later) = incident.log.split_at(incident.deployed_at);
     let log = DeploymentLog { earlier, later, time_less_lag: None };
-    let answer = if only_counts { terminal::agree } else { terminal::decline };
     let mut notices = String::new();
     for rewind in repair.rewinds(site, &log).await {
-        notices += &site.type_in(&rewind, answer).await.screen;
+        let finished = if only_counts {
+            site.agreeing(&rewind, ANY_CODE).await
+        } else {
+            site.declining(&rewind, ANY_CODE).await
+        };
+        notices += &finished.stderr;
     }
     assert_eq!(notices.matches("OLD values").count(), 1, "{notices}");
 
@@ -430,7 +434,7 @@ async fn filters_repair_ends_the_run_of_two_streams() {
         let later = Vec::from_iter(log.lines().filter(|line| line.contains(&field))).join("\n");
         let log = DeploymentLog { earlier: "", later: &later, time_less_lag: None };
         for rewind in repair.rewinds(&site, &log).await {
-            site.notices(&rewind).await;
+            site.agreeing(&rewind, 0).await;
         }
     }
     let [repair, _] = repairs;
