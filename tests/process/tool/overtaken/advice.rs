@@ -31,22 +31,22 @@ impl Operator {
     }
 
     async fn meet_guard(&mut self, refusal: &str) {
-        let dry_run = self.stack.run("redrive", 0).await;
+        let dry_run = self.stack.scripted("redrive", 0).await.text();
         assert_has(&dry_run, &format!("--apply would be refused: {refusal}"));
-        assert_has(&self.type_in("redrive --apply", 5).await, refusal);
+        assert_has(&self.agree_to("redrive --apply", 5).await, refusal);
         assert_eq!(help_lines(&dry_run), self.help);
     }
 
     async fn pause(&mut self) {
         assert_has(&self.help[1], "and repeat this command");
         assert_eq!(advised(&self.help[1]), "pause --wait");
-        self.stack.run("pause --wait", 0).await;
+        self.stack.scripted("pause --wait", 0).await;
         self.failed.clear();
     }
 
-    async fn type_in(&mut self, line: &str, code: i32) -> String {
+    async fn agree_to(&mut self, line: &str, code: i32) -> String {
         assert!(!self.failed.iter().any(|it| it == line), "{line} again, after {:?}", self.failed);
-        let screen = self.stack.agreeing(line, code).await.screen;
+        let screen = self.stack.agreeing(line, code).await.stderr;
         self.help = help_lines(&screen).into_iter().map(str::to_owned).collect();
         if code != 0 {
             self.failed.push(line.to_owned());
@@ -58,7 +58,7 @@ impl Operator {
     async fn follow(&mut self, index: usize, case: &str, code: i32) {
         let help = self.help[index].clone();
         assert_has(&help, case);
-        self.type_in(advised(&help), code).await;
+        self.agree_to(advised(&help), code).await;
     }
 
     /// Follows the section of the manual that this line of `help` names. The editor applies this `script` of sed.
@@ -69,9 +69,9 @@ impl Operator {
         let (_, section) = page.split_once(&format!("# {WITHOUT_REPLAY}\n")).unwrap();
         assert_has(section.split("\n#").next().unwrap(), REDRIVE);
 
-        self.stack.run("pause --wait", 0).await;
+        self.stack.scripted("pause --wait", 0).await;
         self.stack.edit_with(script);
-        self.type_in(REDRIVE, 0).await;
+        self.agree_to(REDRIVE, 0).await;
         self.stack.resume().await;
     }
 
@@ -121,7 +121,7 @@ async fn pause_is_enough_if_nothing_has_followed() {
     let mut operator = Operator::stopped_by(stack, NOT_PAUSED).await;
     operator.pause().await;
     operator.stack.put(&["a=2"]).await;
-    operator.type_in("redrive --apply", 0).await;
+    operator.agree_to("redrive --apply", 0).await;
     operator.stack.resume().await;
     operator.assert_ends_with(&["a=2"]).await;
     operator.assert_has_had(&["a=1", "a=2"]).await;
@@ -131,7 +131,7 @@ async fn upserting_handler_gets_a_replay() {
     let stack = outage(Stack::with_queue("upserts.fifo").await).await;
     let mut operator = Operator::in_the_pause(stack).await;
     let (_, start) = operator.help[1].rsplit_once(" since ").unwrap();
-    let plan = operator.stack.run("redrive --replay", 0).await;
+    let plan = operator.stack.scripted("redrive --replay", 0).await.text();
     assert_has(&plan, &format!("The replay starts at {start},"));
 
     operator.follow(1, "only upserts or deletes", 0).await;

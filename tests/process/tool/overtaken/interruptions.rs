@@ -31,7 +31,7 @@ struct Received {
 impl Stack {
     /// Keeps the command from getting beyond `step`.
     fn hang_in(&self, step: Step) -> RuleHandle {
-        let is_bucket = self.tool.0.iter().any(|(name, _)| name == BUCKET_OWNER);
+        let is_bucket = self.variable(BUCKET_OWNER).is_some();
         match step {
             Step::Rewind => {
                 let second_shard = Rule::on("UpdateItem").containing("shardId-000000000001");
@@ -90,7 +90,7 @@ impl Received {
 
 async fn paused_outage(stack: Stack) -> Stack {
     stack.have_outage().await;
-    stack.run("pause", 0).await;
+    stack.scripted("pause", 0).await;
     stack
 }
 
@@ -115,10 +115,10 @@ async fn killed_after_the_rewind(stack: Stack, step: Step, is_from_file: bool) {
 /// Returns the hidden messages, once it has seen that the stream cannot be resumed.
 async fn kill_in_the_rewind(stack: &Stack) -> Received {
     let received = stack.kill_in(Step::Rewind, "").await;
-    let refusal = stack.run("resume", 5).await;
+    let refusal = stack.scripted("resume", 5).await.text();
     assert_has(&refusal, "under way or was interrupted");
     assert_has(&refusal, "redrive --replay");
-    assert_has(&stack.run("status", 0).await, "redrive --replay");
+    assert_has(&stack.scripted("status", 0).await.text(), "redrive --replay");
     stack.assert_values(UNREPAIRED);
     received
 }
@@ -134,13 +134,13 @@ async fn killed_in_the_rewind_of_a_bucket() {
 /// Neither a repeat nor `resume` works while the messages are hidden, but a reset ends the pause.
 async fn killed_in_the_rewind_of_a_queue() {
     let stack = paused_outage(Stack::with_queue("kill-rewind").await).await;
-    let plan = stack.run("redrive --replay", 0).await;
+    let plan = stack.scripted("redrive --replay", 0).await.text();
     let (_, start) = plan.split_once("The replay starts at ").unwrap();
     let (start, _) = start.split_once(',').unwrap();
     let received = kill_in_the_rewind(&stack).await;
-    assert_has(&stack.run(REPLAY, 5).await, "are hidden");
+    assert_has(&stack.scripted(REPLAY, 5).await.text(), "are hidden");
 
-    stack.run(&format!("reset --to {start} --rewind-only --apply"), 0).await;
+    stack.scripted(&format!("reset --to {start} --rewind-only --apply"), 0).await;
     stack.resume().await;
     stack.assert_values(REPAIRED);
     received.show_again().await;
@@ -178,18 +178,18 @@ async fn resumed_during_a_call(stack: Stack, is_from_file: bool, is_paused_again
         within("the redrive's call", call.hit(1)).await;
         stack.resume().await;
         if is_paused_again {
-            stack.run("pause", 0).await;
+            stack.scripted("pause", 0).await;
         }
         gate.open();
     };
-    let (error, ()) = tokio::join!(stack.run(&line, 5), meanwhile);
+    let error = tokio::join!(stack.scripted(&line, 5), meanwhile).0.text();
     assert_has(&error, "may have brought OLD values back");
     assert_ne!(stack.database().values, last_values(REPAIRED));
 
     // For a file, the last line of help names the file with the rest.
     let help = help_lines(&error);
-    stack.run(advised(help[0]), 0).await;
-    stack.run(if is_from_file { advised(help[1]) } else { &line }, 0).await;
+    stack.scripted(advised(help[0]), 0).await;
+    stack.scripted(if is_from_file { advised(help[1]) } else { &line }, 0).await;
     stack.resume().await;
     stack.assert_values(REPAIRED);
 }
@@ -198,12 +198,12 @@ async fn failed_in_each_step() {
     let stack = paused_outage(Stack::with_bucket("fail").await).await;
     let writes = Rule::on("UpdateItem").containing("shardId-000000000001");
     let denial = stack.world.dynamo_proxy.rule(writes.answer(Error::denied_dynamo("UpdateItem")));
-    stack.run(REPLAY, 4).await;
+    stack.scripted(REPLAY, 4).await;
     denial.remove();
-    stack.run("resume", 5).await;
+    stack.scripted("resume", 5).await;
 
     stack.database().is_down = true;
-    stack.run(REPLAY, 1).await;
+    stack.scripted(REPLAY, 1).await;
     stack.database().is_down = false;
     let row = stack.world.dynamo.row(TABLE, STREAM).await.unwrap();
     assert_eq!(text(&row, "paused"), Some("paused"));

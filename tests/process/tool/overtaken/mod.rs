@@ -13,15 +13,15 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use leasehold_testkit::function::Function;
 use leasehold_testkit::moto::Moto;
 use leasehold_testkit::proxy::{FaultProxy, Gate, Rule};
-use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::target::Reply;
 use serde_json::json;
 
+use super::fixture::{ANY_CODE, Fixture, wraps_fixture};
 use super::*;
 use crate::moto_destinations::{bucket, queue};
-use crate::processes::{LONG_MARGIN, binary, final_output, secs, set_page_size};
+use crate::processes::{secs, set_page_size};
 
 const NOT_PAUSED: &str = "the stream is not paused";
 const GONE_PAST: &str = "the reader has gone past these records";
@@ -78,42 +78,29 @@ fn last_values(changes: &[impl AsRef<str>]) -> BTreeMap<String, String> {
 
 /// A reader that gives failing records up at once, and parks no keys.
 struct Stack {
-    world: World,
-    /// Has the reader's variables too.
-    tool: Tool,
+    fixture: Fixture,
     database: Arc<Mutex<Database>>,
-    /// In front of the handler, only for the tool.
-    lambda: FaultProxy,
     /// In front of the destination.
     storage: FaultProxy,
-    target: Target,
-    folder: tempfile::TempDir,
 }
+
+wraps_fixture!(Stack);
 
 impl Stack {
     async fn start(destination: &str) -> Self {
-        let world = world(2).await;
-        set_page_size(&world, 1_000);
         let database = Arc::<Mutex<Database>>::default();
         let called = database.clone();
-        let target = Target::start(move |event| called.lock().unwrap().handle(&event)).await;
-        let lambda = FaultProxy::start(&target.url()).await;
+        let call = move |event: Value| called.lock().unwrap().handle(&event);
+        let mut fixture = Fixture::with_handler(2, call).await;
+        set_page_size(&fixture.world, 1_000);
+
         let storage = FaultProxy::start(Moto::shared().url()).await;
-        let folder = tempfile::tempdir().unwrap();
-        let mut tool = Tool::of(&world)
-            .with("AWS_ENDPOINT_URL", storage.url())
-            .with("AWS_ENDPOINT_URL_LAMBDA", lambda.url())
-            .with("LEASEHOLD_HANDLER", "lambda:copy")
-            .with("LEASEHOLD_START_AT", "trim_horizon")
-            .with("LEASEHOLD_ON_FAILURE", destination)
-            .with("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0)
-            .with("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", true)
-            .with("PATH", "/usr/bin:/bin")
-            .with("TMPDIR", folder.path().display());
-        if destination.contains(":s3:") {
-            tool = tool.with(BUCKET_OWNER, ACCOUNT);
-        }
-        Self { world, tool, database, lambda, storage, target, folder }
+        fixture.set_destination(destination);
+        fixture.set("AWS_ENDPOINT_URL", storage.url());
+        fixture.set("LEASEHOLD_HANDLER", "lambda:copy");
+        fixture.set("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0);
+        fixture.set("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", true);
+        Self { fixture, database, storage }
     }
 
     async fn with_bucket(name: &str) -> Self {
@@ -124,48 +111,14 @@ impl Stack {
         Self::start(&queue(&format!("overtaken-{name}")).await.arn).await
     }
 
-    /// Sets a variable of later runs and commands.
-    fn set(&mut self, name: &str, value: &str) {
-        self.unset(name);
-        self.tool.0.push((name.to_owned(), value.to_owned()));
-    }
-
-    fn unset(&mut self, name: &str) {
-        self.tool.0.retain(|(other, _)| other != name);
-    }
-
-    /// Makes `redrive --edit` apply this script of sed.
-    fn edit_with(&mut self, script: &str) {
-        self.set("VISUAL", &format!("sed -i.old -e '{script}'"));
-    }
-
     fn database(&self) -> std::sync::MutexGuard<'_, Database> {
         self.database.lock().unwrap()
     }
 
     async fn put(&self, changes: &[&str]) {
         for change in changes {
-            let request = self.world.kinesis.client().put_record().stream_name(STREAM);
-            let request = request.partition_key(change.split_once('=').unwrap().0);
-            request.data(change.as_bytes().into()).send().await.unwrap();
+            self.put_record(change.split_once('=').unwrap().0, change).await;
         }
-    }
-
-    async fn reader(&self, stops_when_caught_up: bool) -> Function {
-        Function::builder(binary())
-            .envs(self.tool.0.clone())
-            .envs([LONG_MARGIN])
-            .env("AWS_ENDPOINT_URL_LAMBDA", self.target.url())
-            .env("LEASEHOLD_STOP_WHEN_CAUGHT_UP", stops_when_caught_up.to_string())
-            .spawn()
-            .await
-    }
-
-    /// One run, which ends when it has caught up or finds the stream paused.
-    async fn tick(&self) {
-        let reader = self.reader(true).await;
-        reader.invoke(Invocation::default().within(secs(900))).await.unwrap();
-        final_output(&reader).await;
     }
 
     async fn handle(&self, changes: &[&str]) {
@@ -187,7 +140,7 @@ impl Stack {
     }
 
     async fn export(&self) {
-        self.run(&format!("redrive --export {EXPORT}"), 0).await;
+        self.scripted(&format!("redrive --export {EXPORT}"), 0).await;
     }
 
     /// Changes each document of the export, and saves them under another `name`.
@@ -199,49 +152,19 @@ impl Stack {
         };
         let exported = self.read(EXPORT);
         let lines = Vec::from_iter(exported.lines().map(changed));
-        std::fs::write(self.folder.path().join(name), lines.join("\n")).unwrap();
-    }
-
-    fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.folder.path().join(name)).unwrap()
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = self.tool.command(line);
-        command.current_dir(&self.folder);
-        command
-    }
-
-    /// Runs a command without a terminal, and returns its exit code and all its output.
-    async fn attempt(&self, line: &str) -> (Option<i32>, String) {
-        let output = wait::output(self.command(line)).await;
-        (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
-    }
-
-    /// Like [`Self::attempt`], and asserts that the command exits with `code`.
-    async fn run(&self, line: &str, code: i32) -> String {
-        let (exit_code, output) = self.attempt(line).await;
-        assert_eq!(exit_code, Some(code), "{line}\n{output}");
-        output
-    }
-
-    /// Types a command into a terminal, answers its questions with yes, and asserts that it exits with `code`.
-    async fn agreeing(&self, line: &str, code: i32) -> Typed {
-        let typed = terminal::run(self.command(line), terminal::agree).await;
-        assert_eq!(typed.code, Some(code), "{line}: {typed:#?}");
-        typed
+        std::fs::write(self.path(name), lines.join("\n")).unwrap();
     }
 
     /// Resumes the stream, and lets the reader catch up.
     async fn resume(&self) {
-        self.run("resume", 0).await;
+        self.scripted("resume", 0).await;
         self.tick().await;
     }
 
     /// The three commands of a repair with `--replay`, whose redrive also gets these `options`.
     async fn replay(&self, options: &str) {
-        self.run("pause --wait", 0).await;
-        self.run(&format!("redrive --apply --replay {options}"), 0).await;
+        self.scripted("pause --wait", 0).await;
+        self.scripted(&format!("redrive --apply --replay {options}"), 0).await;
         assert!(self.is_paused().await);
         self.resume().await;
     }
@@ -252,7 +175,7 @@ impl Stack {
 
     /// How many records wait in the destination.
     async fn waiting(&self) -> u64 {
-        let listing: Value = serde_json::from_str(&self.tool.ok("redrive --json").await).unwrap();
+        let listing = self.scripted("redrive --json", 0).await.json();
         let batches = listing["batches"].as_array().unwrap();
         batches.iter().map(|batch| batch["records"].as_u64().unwrap()).sum()
     }

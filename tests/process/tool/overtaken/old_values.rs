@@ -8,10 +8,10 @@ use super::*;
 
 /// Asserts that the command leaves the values of the outage alone, and stops with these `words`.
 async fn assert_stops(stack: &Stack, line: &str, values: &[&str], words: &str) {
-    let (code, output) = stack.attempt(line).await;
+    let output = stack.scripted(line, ANY_CODE).await;
     stack.assert_values(values);
-    assert_eq!(code, Some(5), "{output}");
-    assert_has(&output, words);
+    assert_eq!(output.code, Some(5), "{output}");
+    assert_has(&output.text(), words);
 }
 
 #[tokio::test]
@@ -20,7 +20,7 @@ async fn redrive_after_an_outage_writes_no_old_value() {
     let stack = Stack::with_queue("outage").await;
     stack.have_outage().await;
     assert_stops(&stack, "redrive --apply", UNREPAIRED, NOT_PAUSED).await;
-    stack.run("pause", 0).await;
+    stack.scripted("pause", 0).await;
     assert_stops(&stack, "redrive --apply", UNREPAIRED, GONE_PAST).await;
 
     stack.replay("").await;
@@ -33,11 +33,11 @@ async fn redrive_after_an_outage_writes_no_old_value() {
 async fn redrive_after_a_replay_that_forgot_the_queue_writes_no_old_value() {
     let stack = Stack::with_queue("forgotten").await;
     stack.have_outage().await;
-    stack.run("reset --to 2h --rewind-only --apply", 0).await;
+    stack.scripted("reset --to 2h --rewind-only --apply", 0).await;
     stack.tick().await;
     stack.assert_values(REPAIRED);
 
-    stack.run("pause", 0).await;
+    stack.scripted("pause", 0).await;
     assert_stops(&stack, "redrive --apply", REPAIRED, GONE_PAST).await;
 }
 
@@ -47,14 +47,14 @@ async fn edit_writes_no_old_value() {
     let mut stack = Stack::with_bucket("edit").await;
     stack.handle(&["a=1?", "a=2"]).await;
     stack.export().await;
-    stack.run("pause", 0).await;
+    stack.scripted("pause", 0).await;
     stack.edit_with("s/?$//");
 
     assert_stops(&stack, "redrive --edit --apply", &["a=2"], GONE_PAST).await;
     let of_file = format!("redrive --from {EXPORT} --edit --apply");
     assert_stops(&stack, &of_file, &["a=2"], GONE_PAST).await;
     // The editor leaves a backup of each text that it opens.
-    assert_eq!(std::fs::read_dir(&stack.folder).unwrap().count(), 1, "the editor was opened");
+    assert_eq!(std::fs::read_dir(stack.folder()).unwrap().count(), 1, "the editor was opened");
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn yes_writes_no_old_value() {
     stack.have_outage().await;
     stack.set("LEASEHOLD_PARK_FAILING_KEYS", "true");
     assert_stops(&stack, "redrive --apply --yes", UNREPAIRED, NOT_PAUSED).await;
-    stack.run("pause", 0).await;
+    stack.scripted("pause", 0).await;
     assert_stops(&stack, "redrive --apply --yes", UNREPAIRED, GONE_PAST).await;
 }
 
@@ -74,12 +74,12 @@ async fn yes_writes_no_old_value() {
 async fn redrive_beside_a_running_reader_writes_no_old_value() {
     let stack = Stack::with_bucket("running").await;
     stack.give_up(&["a=1"]).await;
-    let reader = stack.reader(false).await;
+    let reader = stack.reader(&[]).await;
     let _run = reader.runtime().queue(Invocation::default().within(secs(900)));
 
     let gate = Gate::new();
     let call = stack.lambda.rule(Rule::on("Invoke").containing("Records").hold_request(&gate));
-    let mut redrive = pin!(stack.attempt("redrive --apply"));
+    let mut redrive = pin!(stack.scripted("redrive --apply", ANY_CODE));
     let ended = tokio::select! {
         result = &mut redrive => Some(result),
         () = call.hit(1) => None,
@@ -87,12 +87,12 @@ async fn redrive_beside_a_running_reader_writes_no_old_value() {
     stack.put(&["a=2"]).await;
     wait::until("the newer value", async || !stack.database().log.is_empty()).await;
     gate.open();
-    let (code, output) = match ended {
+    let output = match ended {
         Some(result) => result,
         None => redrive.await,
     };
 
     stack.assert_values(&["a=2"]);
-    assert_eq!(code, Some(5), "{output}");
-    assert_has(&output, NOT_PAUSED);
+    assert_eq!(output.code, Some(5), "{output}");
+    assert_has(&output.text(), NOT_PAUSED);
 }

@@ -12,7 +12,7 @@ use crate::tool::reader_settings::for_function_at;
 async fn assert_refused(stack: &Stack, options: &str, words: &str) {
     let rows = stack.world.dynamo.rows(TABLE).await;
     let calls = stack.target.calls();
-    let error = stack.run(&format!("redrive --apply --replay {options}"), 5).await;
+    let error = stack.scripted(&format!("redrive --apply --replay {options}"), 5).await.text();
     assert_has(&error, words);
     assert!(!help_lines(&error).is_empty(), "{error}");
     assert_eq!(stack.world.dynamo.rows(TABLE).await, rows);
@@ -23,14 +23,14 @@ async fn settings_that_rule_a_replay_out() {
     let mut stack = Stack::with_bucket("refused-settings").await;
     stack.have_outage().await;
     assert_refused(&stack, "", "needs a paused stream").await;
-    stack.run("pause", 0).await;
+    stack.scripted("pause", 0).await;
     for option in
         ["--edit", "--unpark", "--out-of-order", "--include-mapping", "--unconfirmed delete"]
     {
-        stack.run(&format!("redrive --apply --replay {option}"), 2).await;
+        stack.scripted(&format!("redrive --apply --replay {option}"), 2).await;
     }
 
-    let mut with = async |name, value, words| {
+    let mut with = async |name, value: &str, words| {
         stack.set(name, value);
         assert_refused(&stack, "--handler lambda:copy", words).await;
         stack.unset(name);
@@ -52,7 +52,7 @@ async fn parked_keys() {
     let mut stack = Stack::with_bucket("refused-parked").await;
     stack.set("LEASEHOLD_PARK_FAILING_KEYS", "true");
     stack.give_up(&["a=1"]).await;
-    stack.run("pause", 0).await;
+    stack.scripted("pause", 0).await;
     assert_refused(&stack, "", "keys are parked").await;
 }
 
@@ -63,7 +63,7 @@ async fn start_that_the_stream_lacks(hours_ago: f64, words: &str) {
         reply["StreamDescriptionSummary"]["StreamCreationTimestamp"] = created_at.into();
     }));
     stack.give_up(&["a=1"]).await;
-    stack.run("pause", 0).await;
+    stack.scripted("pause", 0).await;
     stack.export().await;
 
     let arrived_at = SystemClock.wall() - secs(3_600).mul_f64(hours_ago);
@@ -77,7 +77,7 @@ async fn start_that_the_stream_lacks(hours_ago: f64, words: &str) {
 async fn recreated_stream() {
     let stack = Stack::with_bucket("refused-recreated").await;
     stack.give_up(&["a=1"]).await;
-    stack.run("pause", 0).await;
+    stack.scripted("pause", 0).await;
     // Creation times are whole seconds.
     tokio::time::sleep(secs(1)).await;
     stack.world.kinesis.delete_stream(STREAM).await;
@@ -93,7 +93,7 @@ async fn guard_on_a_recreated_stream() {
     stack.world.kinesis.delete_stream(STREAM).await;
     stack.world.kinesis.create_stream(STREAM, 2).await;
 
-    let error = stack.run("redrive --apply", 5).await;
+    let error = stack.scripted("redrive --apply", 5).await.text();
     assert_has(&error, "Repair without a replay");
     assert!(!error.contains("pause --wait"), "{error}");
     stack.assert_values(&[]);
@@ -102,9 +102,9 @@ async fn guard_on_a_recreated_stream() {
 /// The old table's rows are paused at the batch, but the reader has gone on in its new table.
 async fn guard_on_rows_that_the_reader_has_left(parks: bool) {
     let mut stack = Stack::with_bucket(&format!("guard-left-{parks}")).await;
-    stack.set("LEASEHOLD_PARK_FAILING_KEYS", &parks.to_string());
+    stack.set("LEASEHOLD_PARK_FAILING_KEYS", parks);
     stack.give_up(&["a=1"]).await;
-    stack.run("pause --wait", 0).await;
+    stack.scripted("pause --wait", 0).await;
     stack.export().await;
     let variables = json!({ "LEASEHOLD_STREAMS": STREAM, "LEASEHOLD_TABLE": "newer" });
     let arn = "arn:aws:lambda:us-east-1:123456789012:function:reader";
@@ -113,11 +113,11 @@ async fn guard_on_rows_that_the_reader_has_left(parks: bool) {
 
     let redrive =
         format!("--function reader --table {TABLE} redrive --from {EXPORT} --apply --yes");
-    let error = stack.run(&format!("{redrive} -- tee delivered"), 5).await;
+    let error = stack.scripted(&format!("{redrive} -- tee delivered"), 5).await.text();
     assert_has(&error, "does not go by the rows of these records");
-    assert!(!stack.folder.path().join("delivered").exists());
+    assert!(!stack.path("delivered").exists());
 
-    stack.run(&format!("{redrive} --out-of-order -- tee delivered"), 0).await;
+    stack.scripted(&format!("{redrive} --out-of-order -- tee delivered"), 0).await;
     assert_has(&stack.read("delivered"), "Records");
 }
 
@@ -137,8 +137,8 @@ async fn disabled_stream() {
     let server = service.serve().await;
     let table = service.enable("orders", 1);
     table.disable();
-    stack.set("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", &server.url());
-    stack.set("LEASEHOLD_STREAMS", &table.stream_arn());
+    stack.set("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", server.url());
+    stack.set("LEASEHOLD_STREAMS", table.stream_arn());
     assert_refused(&stack, "", "disabled or replaced").await;
 }
 
@@ -161,9 +161,9 @@ async fn marked_records_need_no_answer() {
     stack.have_outage().await;
     stack.export().await;
     let out_of_order = format!("redrive --from {EXPORT} --apply --out-of-order");
-    stack.run(&out_of_order, 0).await;
+    stack.scripted(&out_of_order, 0).await;
     stack.assert_values(&["a=1", "b=1", "c=1"]);
-    assert_has(&stack.run(&out_of_order, 5).await, "marked records");
+    assert_has(&stack.scripted(&out_of_order, 5).await.text(), "marked records");
 
     stack.replay(&format!("--from {EXPORT}")).await;
     stack.assert_values(REPAIRED);
@@ -176,20 +176,20 @@ async fn transactions_need_one_answer() {
     stack.world.dynamo.create_table(VIEW, "id", None).await;
     stack.set("LEASEHOLD_TRANSACTION_TABLES", VIEW);
     stack.have_outage().await;
-    stack.run("pause", 0).await;
+    stack.scripted("pause", 0).await;
     let rows = stack.world.dynamo.rows(TABLE).await;
-    assert_has(&stack.run("redrive --apply --replay", 5).await, "count twice");
+    assert_has(&stack.scripted("redrive --apply --replay", 5).await.text(), "count twice");
     assert_eq!(stack.world.dynamo.rows(TABLE).await, rows);
 
     let typed = stack.agreeing("redrive --apply --replay", 0).await;
-    assert_eq!(typed.questions(), ["Redrive anyway?"]);
+    assert_eq!(typed.questions, ["Redrive anyway?"]);
     stack.resume().await;
     let view = stack.world.dynamo.items(VIEW).await;
     let change = |item| format!("{}={}", text(item, "id").unwrap(), text(item, "value").unwrap());
     let values = last_values(&Vec::from_iter(view.iter().map(change)));
     assert_eq!(values, last_values(&[REPAIRED, &["d=1"]].concat()));
     assert_eq!(stack.waiting().await, 0);
-    assert!(!stack.run("status", 0).await.contains("A REDRIVE"));
+    assert!(!stack.scripted("status", 0).await.text().contains("A REDRIVE"));
 }
 
 #[tokio::test]
