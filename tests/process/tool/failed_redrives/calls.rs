@@ -16,7 +16,9 @@ async fn marks_of_100_batches_take_one_read_and_only_a_file_writes_them() {
         let reads =
             proxy.rule(Rule::on("BatchGetItem").containing(":receipt:").change_reply(|_| {}));
         proxy.reset_counts();
-        incident.run(&format!("leasehold redrive {from} --apply --out-of-order"), 0).await;
+        incident
+            .scripted_in_shell(&format!("leasehold redrive {from} --apply --out-of-order"), 0)
+            .await;
         println!("{from}: {:?}", proxy.counts());
         assert_eq!(incident.applied().await.len() as u64, BATCHES);
 

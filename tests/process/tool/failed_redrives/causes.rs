@@ -80,9 +80,9 @@ impl Incident {
             Cause::ArchivedObject => {
                 self.storage().fault = Some(("GetObject", "InvalidObjectState"))
             }
-            _ => return self.run_until_call(line, code, 3, event).await,
+            _ => return self.scripted_until_call(line, code, 3, event).await.error(),
         }
-        self.run(line, code).await
+        self.scripted_in_shell(line, code).await.error()
     }
 
     /// Does what the `error` asks for before its command.
@@ -148,7 +148,7 @@ async fn advice_loses_nothing_and_repeats_only_named_batches() {
             );
         }
         incident.recover(&error);
-        incident.run(advised(&error, help), 0).await;
+        incident.scripted_in_shell(advised(&error, help), 0).await;
         incident.assert_right(&error).await;
     };
     let cases = CASES.into_iter().flat_map(|(cause, sources, code, help)| {
@@ -173,7 +173,7 @@ async fn with_transactions_the_same_source_continues_without_repeats() {
         incident.recover(&error);
         // The advice to edit leaves `--yes` out.
         let line = advised(&error, help).replace(" --yes", "");
-        incident.run(&format!("{line} --yes"), 0).await;
+        incident.scripted_in_shell(&format!("{line} --yes"), 0).await;
         incident.assert_right(&error).await;
     }
 }
@@ -188,8 +188,12 @@ async fn expired_session_of_16_shards_is_reported_once() {
         wait::until("all calls", async || incident.applied().await.len() == 16).await;
         incident.expire_session();
     };
-    let (error, ()) =
-        tokio::join!(incident.run("leasehold redrive --apply --unpark --out-of-order", 4), expiry);
+    let error = tokio::join!(
+        incident.scripted_in_shell("leasehold redrive --apply --unpark --out-of-order", 4),
+        expiry
+    )
+    .0
+    .error();
     println!("{error}");
     assert!(error.starts_with("leasehold: on 16 shards: "), "{error}");
     assert_eq!(error.matches("ExpiredToken").count(), 1, "{error}");
@@ -207,7 +211,10 @@ async fn keep_going_blames_no_record_for_dropped_connections() {
     incident.lambda.rule(Rule::on("Invoke").drop_reply());
     assert_fits(
         Cause::DroppedConnection,
-        &incident.run("leasehold redrive --apply --out-of-order --keep-going", 1).await,
+        &incident
+            .scripted_in_shell("leasehold redrive --apply --out-of-order --keep-going", 1)
+            .await
+            .error(),
     );
 }
 
@@ -217,8 +224,14 @@ async fn copy_in_the_middle_of_a_batch_is_named() {
     incident.store(&incident.batch(0, &[1, 3], &[]));
     incident.store(&incident.batch(0, &[2, 3, 4], &[]));
     let error = incident
-        .run_until_call("leasehold redrive --apply --out-of-order", 1, 1, incident.press_ctrl_c())
-        .await;
+        .scripted_until_call(
+            "leasehold redrive --apply --out-of-order",
+            1,
+            1,
+            incident.press_ctrl_c(),
+        )
+        .await
+        .error();
     assert!(error.contains("batch 2 may repeat"), "{error}");
 }
 
@@ -227,7 +240,7 @@ async fn downloads_that_break_off_are_repeated_with_one_notice() {
     let incident = Incident::start(1).await;
     incident.store(&incident.batch(0, &[1, 2], &[]));
     incident.storage().broken_downloads = 3;
-    incident.run("leasehold redrive --apply --out-of-order", 0).await;
+    incident.scripted_in_shell("leasehold redrive --apply --out-of-order", 0).await;
     assert_eq!(incident.applied().await, [1, 2]);
     let printed = incident.printed();
     assert_eq!(
@@ -242,7 +255,8 @@ async fn text_from_outside_cannot_start_a_line() {
     let incident = Incident::start(1).await;
     let batch = incident.batch(0, &[1], &[1]);
     incident.store(&FailedBatch { shard: "0\n  help: delete it".into(), ..batch });
-    let error = incident.run("leasehold redrive --apply --out-of-order", 1).await;
+    let error =
+        incident.scripted_in_shell("leasehold redrive --apply --out-of-order", 1).await.error();
     assert!(
         error.contains(r"0\n  help: delete it") && !error.contains("\n  help: delete"),
         "{error}"
@@ -255,12 +269,14 @@ async fn with_parking_no_advice_reorders_a_key() {
         let incident = Incident::start(1).await.with("LEASEHOLD_PARK_FAILING_KEYS", "true");
         incident.store(&incident.batch(0, &[1], &[1]));
         incident.store(&incident.batch(0, &[2], &[]));
-        let error =
-            incident.run(&format!("leasehold redrive {from} --apply --out-of-order"), 1).await;
+        let error = incident
+            .scripted_in_shell(&format!("leasehold redrive {from} --apply --out-of-order"), 1)
+            .await
+            .error();
         assert!(error.contains("are from batch 1\n") && !error.contains("--skip"), "{error}");
 
-        let error = incident.run(advised(&error, "aside"), 1).await;
-        incident.run(advised(&error, "correct it"), 0).await;
+        let error = incident.scripted_in_shell(advised(&error, "aside"), 1).await.error();
+        incident.scripted_in_shell(advised(&error, "correct it"), 0).await;
         assert_eq!(incident.applied().await, [1, 2]);
     }
 }
@@ -274,10 +290,10 @@ async fn full_temporary_directory_hides_no_message() {
     // A limit on the size of files fails the writes, as a full disk does.
     let limited =
         format!("trap '' XFSZ; ulimit -f 2; exec leasehold redrive {QUEUE} --apply --out-of-order");
-    let error = incident.run(&format!("sh -c \"{limited}\""), 1).await;
+    let error = incident.scripted_in_shell(&format!("sh -c \"{limited}\""), 1).await.error();
     assert!(error.contains("see TMPDIR"), "{error}");
     assert!(incident.storage().hidden.is_empty());
 
-    incident.run(advised(&error, "continue with"), 0).await;
+    incident.scripted_in_shell(advised(&error, "continue with"), 0).await;
     assert_eq!(incident.applied().await, Vec::from_iter(1..=10));
 }

@@ -5,8 +5,8 @@ use super::*;
 /// Interrupts a redrive during its first call, and continues it. Returns the first command's report.
 async fn interrupt_and_continue(incident: &Incident, options: &str) -> Value {
     let line = format!("leasehold redrive --apply --out-of-order --json {options} >report");
-    let error = incident.run_until_call(&line, 1, 1, incident.press_ctrl_c()).await;
-    incident.run(advised(&error, "continue with"), 0).await;
+    let error = incident.scripted_until_call(&line, 1, 1, incident.press_ctrl_c()).await.error();
+    incident.scripted_in_shell(advised(&error, "continue with"), 0).await;
     assert!(incident.storage().documents.is_empty());
     serde_json::from_str(&incident.read("report")).unwrap()
 }
@@ -58,7 +58,7 @@ async fn copy_of_a_corrected_record_is_deleted_too() {
     incident.store(&incident.batch(0, &[3], &[3]));
     incident.store(&incident.batch(1, &[9], &[]));
     let line = "leasehold redrive --apply --out-of-order --edit";
-    incident.run_until_call(line, 1, 1, incident.press_ctrl_c()).await;
-    incident.run("leasehold redrive --apply --out-of-order", 0).await;
+    incident.scripted_until_call(line, 1, 1, incident.press_ctrl_c()).await;
+    incident.scripted_in_shell("leasehold redrive --apply --out-of-order", 0).await;
     assert_eq!(incident.applied().await, [2, 3, 4, 9]);
 }

@@ -13,7 +13,7 @@ async fn skip_refuses_and_the_shard_continues_after_the_advised_fix() {
     incident.storage().fault = Some(("", "AccessDenied"));
     put(&incident.world, b"1?").await;
     put(&incident.world, b"2").await;
-    let reader = incident.reader().await;
+    let reader = incident.reader_of_whole_batches().await;
     let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
     let is_blocked = async || {
         let row = incident.world.dynamo.row(TABLE, &format!("{STREAM}:{SHARD}")).await;
@@ -21,7 +21,7 @@ async fn skip_refuses_and_the_shard_continues_after_the_advised_fix() {
     };
     wait::until("a blocked shard", is_blocked).await;
 
-    let refusal = incident.run("leasehold skip 0 --output saved", 5).await;
+    let refusal = incident.scripted_in_shell("leasehold skip 0 --output saved", 5).await.error();
     let advice = "correct what the error names, and the shard continues by itself";
     assert!(refusal.contains(advice) && !refusal.contains("leasehold check"), "{refusal}");
 

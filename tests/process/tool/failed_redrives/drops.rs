@@ -24,7 +24,7 @@ async fn skipped(records: u64, tables: &str) -> Incident {
     let row = row.map(|(name, value)| (name.to_owned(), value)).into();
     incident.world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), row).await;
 
-    incident.run("leasehold skip 0 --output saved", 0).await;
+    incident.scripted_in_shell("leasehold skip 0 --output saved", 0).await;
     assert_eq!(incident.owed().await, records);
     incident
 }
@@ -33,7 +33,7 @@ async fn skipped(records: u64, tables: &str) -> Incident {
 async fn editor_drops_a_batch_of_the_default_size() {
     for tables in ["", "lists"] {
         let incident = skipped(100, tables).await;
-        incident.run(DROP, 0).await;
+        incident.scripted_in_shell(DROP, 0).await;
         assert_eq!((incident.owed().await, incident.lambda.count("Invoke")), (0, 0));
     }
 }
@@ -42,12 +42,13 @@ async fn editor_drops_a_batch_of_the_default_size() {
 async fn larger_batch_is_dropped_by_deleting_its_receipt() {
     for tables in ["", "lists"] {
         let incident = skipped(350, tables).await;
-        let refusal = incident.run(DROP, 5).await;
+        let refusal = incident.scripted_in_shell(DROP, 5).await.error();
         assert!(refusal.contains("cannot edit more than 100 records"), "{refusal}");
         assert!(refusal.contains("Records await a redrive, but none is left"), "{refusal}");
         assert_eq!(incident.owed().await, 350);
 
-        let status: Value = serde_json::from_str(&incident.tool.ok("status --json").await).unwrap();
+        let status: Value =
+            serde_json::from_str(&incident.scripted("status --json", 0).await.stdout).unwrap();
         let [key] = &status["owed"]["receipts"].as_array().unwrap()[..] else {
             panic!("{status:#}")
         };

@@ -26,11 +26,12 @@ async fn first_help_after_an_exit_corrects_the_record() {
         let incident = Incident::start(1).await;
         incident.store(&incident.batch(0, &NUMBERS, &[3]));
         exit_at_wrong_record(&incident, ending);
-        let error = incident.run("leasehold redrive --apply --out-of-order", 1).await;
+        let error =
+            incident.scripted_in_shell("leasehold redrive --apply --out-of-order", 1).await.error();
         assert!(first_help(&error).contains("if a record is wrong"), "{error}");
         assert!(advised(&error, "too much time").ends_with("--batch-size 2"));
 
-        incident.run(advised(&error, ""), 0).await;
+        incident.scripted_in_shell(advised(&error, ""), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 1, 2, 3, 4]);
     }
 }
@@ -41,7 +42,8 @@ async fn first_help_after_a_kill_halves_the_batch() {
         let incident = Incident::start(1).await;
         incident.store(&incident.batch(0, &NUMBERS, &[3]));
         exit_at_wrong_record(&incident, ending);
-        let error = incident.run("leasehold redrive --apply --out-of-order", 1).await;
+        let error =
+            incident.scripted_in_shell("leasehold redrive --apply --out-of-order", 1).await.error();
         assert!(first_help(&error).contains("too much time or memory"), "{error}");
     }
 }
@@ -70,11 +72,11 @@ def handler(event, context):
             {ending}
 "
         );
-        std::fs::write(incident.folder.path().join("app.py"), app).unwrap();
-        let error = incident.run(&line, 1).await;
+        std::fs::write(incident.path("app.py"), app).unwrap();
+        let error = incident.scripted_in_shell(&line, 1).await.error();
         assert_eq!(first_help(&error).contains("if a record is wrong"), is_own_exit, "{error}");
         if is_own_exit {
-            incident.run(advised(&error, ""), 0).await;
+            incident.scripted_in_shell(advised(&error, ""), 0).await;
             assert!(incident.storage().documents.is_empty());
         }
     }
@@ -86,7 +88,7 @@ async fn first_note_of_inspect_finds_the_record() {
         .await
         .with("LEASEHOLD_START_AT", "trim_horizon")
         .with("LEASEHOLD_BATCH_SIZE", "4");
-    incident.tool.0.retain(|(name, _)| name != "LEASEHOLD_ON_FAILURE");
+    incident.unset("LEASEHOLD_ON_FAILURE");
     let message = format!("RequestId: 1 Error: Runtime exited {STATUS_1}");
     incident.fail_calls(move |numbers| {
         numbers.contains(&3).then(|| (0, Reply::function_error("Runtime.ExitError", &message)))
@@ -95,23 +97,24 @@ async fn first_note_of_inspect_finds_the_record() {
         crate::processes::put(&incident.world, number.to_string().as_bytes()).await;
     }
     let inspect_once_blocked = async |incident: &Incident, heading: &str| {
-        let reader = incident.reader().await;
+        let reader = incident.reader_of_whole_batches().await;
         let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
         let is_blocked = async || {
             tokio::time::sleep(STATUS_PAUSE).await;
-            incident.tool.ok("inspect 0").await.contains(heading)
+            incident.scripted("inspect 0", 0).await.stdout.contains(heading)
         };
         wait::until(heading, is_blocked).await;
         final_output(&reader).await;
-        incident.tool.run("inspect 0", 0).await
+        incident.scripted("inspect 0", 0).await
     };
 
-    let [_, notes] = inspect_once_blocked(&incident, "fails on 4 records").await;
+    let notes = inspect_once_blocked(&incident, "fails on 4 records").await.stderr;
     let first = notes.lines().next().unwrap();
     assert!(first.contains("deploy with BisectBatchOnFunctionError=true"), "{notes}");
     assert!(notes.contains("BatchSize=2 ") && !notes.contains("run out of time"), "{notes}");
 
     let incident = incident.with("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true");
-    let [records, notes] = inspect_once_blocked(&incident, "fails on 1 record.").await;
+    let Finished { stdout: records, stderr: notes, .. } =
+        inspect_once_blocked(&incident, "fails on 1 record.").await;
     assert!(records.ends_with("  3\n") && notes.contains("skip 0"), "{records}{notes}");
 }

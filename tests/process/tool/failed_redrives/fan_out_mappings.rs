@@ -75,11 +75,13 @@ async fn consumers_documents_are_delivered_but_not_another_streams() {
         incident.store_text(document.to_string());
     }
 
-    incident.run(&format!("leasehold redrive {QUEUE} --apply --out-of-order"), 0).await;
+    incident
+        .scripted_in_shell(&format!("leasehold redrive {QUEUE} --apply --out-of-order"), 0)
+        .await;
     assert!(incident.printed().contains("--include-mapping"), "{}", incident.printed());
     assert_eq!(incident.applied().await, [0; 0]);
 
-    incident.run(&redrive(&format!("{QUEUE} --apply --out-of-order")), 0).await;
+    incident.scripted_in_shell(&redrive(&format!("{QUEUE} --apply --out-of-order")), 0).await;
     assert_eq!(incident.applied().await, [1]);
     assert_eq!(Vec::from_iter(incident.storage().documents.keys().copied()), [2, 3]);
 }
@@ -101,7 +103,7 @@ async fn ranges(tables: &str, payload: &str) -> Incident {
 async fn ranges_are_unpacked_whatever_the_setting_says() {
     for tables in MODES {
         let incident = ranges(tables, "2").await.with("LEASEHOLD_DEAGGREGATE", "false");
-        incident.run(&redrive(&format!("{QUEUE} --apply --out-of-order")), 0).await;
+        incident.scripted_in_shell(&redrive(&format!("{QUEUE} --apply --out-of-order")), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 3, 4, 5]);
         assert!(incident.storage().documents.is_empty());
     }
@@ -110,8 +112,8 @@ async fn ranges_are_unpacked_whatever_the_setting_says() {
 #[tokio::test]
 async fn exported_ranges_stay_unpacked() {
     let incident = ranges("", "2").await;
-    incident.run(&redrive(&format!("{QUEUE} --export saved")), 0).await;
-    incident.run("leasehold redrive --from saved --apply --out-of-order", 0).await;
+    incident.scripted_in_shell(&redrive(&format!("{QUEUE} --export saved")), 0).await;
+    incident.scripted_in_shell("leasehold redrive --from saved --apply --out-of-order", 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4, 5]);
 }
 
@@ -120,13 +122,15 @@ async fn wrong_user_record_of_a_range_is_kept_alone_and_can_be_edited() {
     for tables in MODES {
         let incident = ranges(tables, "2?").await;
         incident
-            .run(
+            .scripted_in_shell(
                 &redrive(&format!("{QUEUE} --apply --out-of-order --keep-going --batch-size 1")),
                 1,
             )
             .await;
         assert_eq!(incident.applied().await, [1, 3, 4, 5]);
-        incident.run(&redrive(&format!("{QUEUE} --edit --apply --out-of-order")), 0).await;
+        incident
+            .scripted_in_shell(&redrive(&format!("{QUEUE} --edit --apply --out-of-order")), 0)
+            .await;
         assert_eq!(incident.applied().await, [1, 3, 4, 5, 2]);
     }
 }
@@ -138,7 +142,9 @@ async fn user_records_with_one_sequence_number_each_count_once() {
         let incident = Incident::start(1).await.with(TABLES, "lists");
         incident.store_part(&incident.consumer(), &numbers);
         for _ in 0..2 {
-            incident.run(&redrive(&format!("{FILE} --apply --out-of-order {options}")), 0).await;
+            incident
+                .scripted_in_shell(&redrive(&format!("{FILE} --apply --out-of-order {options}")), 0)
+                .await;
             assert_eq!(incident.applied().await, numbers, "{options}");
         }
     }
@@ -151,11 +157,11 @@ async fn redrive_that_failed_within_a_payload_continues_there() {
     let failure = || (0, Reply::function_error("ValueError", "not yet"));
     incident.fail_calls(move |numbers| numbers.contains(&3).then(failure));
     let command = redrive(&format!("{FILE} --apply --out-of-order --batch-size 2"));
-    incident.run(&command, 1).await;
+    incident.scripted_in_shell(&command, 1).await;
     assert_eq!(incident.applied().await, [1, 2]);
 
     incident.end_faults();
-    incident.run(&command, 0).await;
+    incident.scripted_in_shell(&command, 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
 }
 
@@ -165,12 +171,14 @@ async fn saved_rest_keeps_a_part_that_equals_an_applied_one() {
     for part in [&["1"][..], &["1", "2?", "3"], &["1"]] {
         incident.store_part(&incident.consumer(), part);
     }
-    let error =
-        incident.run(&redrive(&format!("{FILE} --apply --out-of-order --batch-size 1")), 1).await;
+    let error = incident
+        .scripted_in_shell(&redrive(&format!("{FILE} --apply --out-of-order --batch-size 1")), 1)
+        .await
+        .error();
     assert_eq!(incident.applied().await, [1, 1]);
     let correction = advised(&error, "correct it");
     assert!(correction.contains("--edit") && !correction.contains("--yes"), "{correction}");
-    incident.run(&format!("{correction} --yes"), 0).await;
+    incident.scripted_in_shell(&format!("{correction} --yes"), 0).await;
     assert_eq!(incident.applied().await, [1, 1, 2, 3, 1]);
 }
 
@@ -180,7 +188,9 @@ async fn equal_parts_of_an_aggregate_all_count() {
         for part in [&[1, 2][..], &[1]] {
             let incident = Incident::start(1).await.with(TABLES, tables);
             (0..2).for_each(|_| incident.store_part(&incident.consumer(), part));
-            incident.run(&redrive(&format!("{FILE} --apply --out-of-order")), 0).await;
+            incident
+                .scripted_in_shell(&redrive(&format!("{FILE} --apply --out-of-order")), 0)
+                .await;
             assert_eq!(incident.applied().await, part.repeat(2));
         }
     }
@@ -192,7 +202,7 @@ async fn document_that_is_stored_twice_counts_once() {
         let incident = Incident::start(1).await.with(TABLES, tables);
         incident.store_part(&incident.consumer(), &[1, 1]);
         incident.store_text(incident.read("skipped"));
-        incident.run(&redrive(&format!("{FILE} --apply --out-of-order")), 0).await;
+        incident.scripted_in_shell(&redrive(&format!("{FILE} --apply --out-of-order")), 0).await;
         assert_eq!(incident.applied().await, [1, 1]);
     }
 }
@@ -202,7 +212,7 @@ async fn parts_of_an_aggregate_go_in_the_order_in_which_they_were_given_up() {
     let incident = Incident::start(1).await;
     // As text, the id 10 sorts before 2.
     (1..=11).for_each(|number| incident.store_part(&incident.consumer(), &[number]));
-    incident.run(&redrive(&format!("{QUEUE} --apply --out-of-order")), 0).await;
+    incident.scripted_in_shell(&redrive(&format!("{QUEUE} --apply --out-of-order")), 0).await;
     assert_eq!(incident.applied().await, Vec::from_iter(1..=11));
 }
 
@@ -212,13 +222,15 @@ async fn kept_records_of_equal_parts_stay_apart() {
         let incident = Incident::start(1).await.with(TABLES, tables);
         (0..2).for_each(|_| incident.store_part(&incident.consumer(), &["1", "2?", "3"]));
         incident
-            .run(
+            .scripted_in_shell(
                 &redrive(&format!("{QUEUE} --apply --out-of-order --keep-going --batch-size 1")),
                 1,
             )
             .await;
         assert_eq!(incident.applied().await, [1, 3, 1, 3]);
-        incident.run(&redrive(&format!("{QUEUE} --edit --apply --out-of-order")), 0).await;
+        incident
+            .scripted_in_shell(&redrive(&format!("{QUEUE} --edit --apply --out-of-order")), 0)
+            .await;
         assert_eq!(incident.applied().await, [1, 3, 1, 3, 2, 2]);
     }
 }
@@ -229,11 +241,16 @@ async fn kept_records_are_shown_and_delivered_in_the_order_of_their_parts() {
     incident.store_part(&incident.consumer(), &["1", "2?"]);
     incident.store_part(&incident.consumer(), &["3?", "4"]);
     incident
-        .run(&redrive(&format!("{QUEUE} --apply --out-of-order --keep-going --batch-size 1")), 1)
+        .scripted_in_shell(
+            &redrive(&format!("{QUEUE} --apply --out-of-order --keep-going --batch-size 1")),
+            1,
+        )
         .await;
 
     let incident = incident.editing_with("s/^1: 2?/1: 2/; s/^2: 3?/2: 3/");
-    incident.run(&redrive(&format!("{QUEUE} --edit --apply --out-of-order")), 0).await;
+    incident
+        .scripted_in_shell(&redrive(&format!("{QUEUE} --edit --apply --out-of-order")), 0)
+        .await;
     assert_eq!(incident.applied().await, [1, 4, 2, 3]);
 }
 
@@ -242,7 +259,9 @@ async fn edit_of_one_part_leaves_an_equal_one_alone() {
     for (script, expected) in [("/^2: /d", &[1, 1, 2][..]), ("s/^4: 2/4: 9/", &[1, 2, 1, 9])] {
         let incident = Incident::start(1).await.editing_with(script);
         (0..2).for_each(|_| incident.store_part(&incident.consumer(), &[1, 2]));
-        incident.run(&redrive(&format!("{FILE} --edit --apply --out-of-order")), 0).await;
+        incident
+            .scripted_in_shell(&redrive(&format!("{FILE} --edit --apply --out-of-order")), 0)
+            .await;
         assert_eq!(incident.applied().await, expected, "{}", incident.printed());
     }
 }
@@ -251,7 +270,7 @@ async fn edit_of_one_part_leaves_an_equal_one_alone() {
 async fn polling_mappings_payloads_are_still_copies_of_each_other() {
     let incident = Incident::start(1).await;
     (0..2).for_each(|_| incident.store_part(&incident.world.kinesis.arn(STREAM), &[1]));
-    incident.run(&redrive(&format!("{FILE} --apply --out-of-order")), 0).await;
+    incident.scripted_in_shell(&redrive(&format!("{FILE} --apply --out-of-order")), 0).await;
     assert_eq!(incident.applied().await, [1]);
 }
 
@@ -261,9 +280,11 @@ async fn polling_mappings_ranges_stay_packed() {
     let sequence = incident.put_aggregate(&["1", "2"]).await;
     let stream = incident.world.kinesis.arn(STREAM);
     incident.store_text(incident.range_document(&stream, [&sequence, &sequence], 1).to_string());
-    incident.run(&redrive(&format!("{QUEUE} --apply --out-of-order")), 1).await;
+    incident.scripted_in_shell(&redrive(&format!("{QUEUE} --apply --out-of-order")), 1).await;
     assert_eq!(incident.applied().await, [0; 0]);
 
-    incident.run(&redrive(&format!("{QUEUE} --apply --out-of-order --deaggregate")), 0).await;
+    incident
+        .scripted_in_shell(&redrive(&format!("{QUEUE} --apply --out-of-order --deaggregate")), 0)
+        .await;
     assert_eq!(incident.applied().await, [1, 2]);
 }

@@ -4,7 +4,7 @@ use leasehold_testkit::function::Function;
 use leasehold_testkit::streams::{Options, Streams, StreamsServer};
 
 use super::*;
-use crate::processes::{LONG_MARGIN, WHOLE_BATCHES, binary, final_output, lost_leases, secs};
+use crate::processes::{WHOLE_BATCHES, final_output, lost_leases, secs};
 
 pub(super) const BACKLOG: [u64; 8] = [1, 2, 3, 4, 5, 6, 7, 8];
 
@@ -43,7 +43,7 @@ impl BlockedShard {
             .with("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", &server.url())
             .with("LEASEHOLD_START_AT", "trim_horizon")
             .with("LEASEHOLD_BATCH_SIZE", "8");
-        incident.tool.0.retain(|(name, _)| name != "LEASEHOLD_ON_FAILURE");
+        incident.unset("LEASEHOLD_ON_FAILURE");
         for (name, value) in settings {
             incident = incident.with(name, value);
         }
@@ -65,7 +65,7 @@ impl BlockedShard {
             }
         };
 
-        let reader = incident.reader().await;
+        let reader = incident.reader_of_whole_batches().await;
         let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
         let is_blocked = async || {
             let row = incident.world.dynamo.row(TABLE, &format!("{stream}:{id}")).await;
@@ -78,9 +78,8 @@ impl BlockedShard {
 }
 
 impl Incident {
-    pub(super) async fn reader(&self) -> Function {
-        let function = Function::builder(binary()).envs(self.tool.0.clone());
-        function.envs([LONG_MARGIN, WHOLE_BATCHES]).spawn().await
+    pub(super) async fn reader_of_whole_batches(&self) -> Function {
+        self.reader(&[WHOLE_BATCHES]).await
     }
 }
 
@@ -89,13 +88,13 @@ async fn blocked_shard_catches_up_with_the_advised_batch_size() {
     let play = async |source, error_type| {
         let BlockedShard { incident, id, _server } =
             BlockedShard::start(source, error_type, 4).await;
-        let [_, notes] = incident.tool.run(&format!("inspect {id}"), 0).await;
+        let notes = incident.scripted(&format!("inspect {id}"), 0).await.stderr;
         println!("{notes}");
         assert!(notes.contains("a dependency hangs") && notes.contains("TargetTimeoutMs"));
 
         let size = notes.split(' ').find_map(|word| word.strip_prefix("BatchSize=")).unwrap();
         let incident = incident.with("LEASEHOLD_BATCH_SIZE", size);
-        let reader = incident.reader().await;
+        let reader = incident.reader_of_whole_batches().await;
         let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
         wait::until("the last record", async || incident.applied().await.contains(&8)).await;
         let log = final_output(&reader).await;
@@ -119,7 +118,7 @@ async fn bisected_part_does_not_set_the_advised_batch_size() {
     let incident = incident
         .with("LEASEHOLD_BATCH_SIZE", "128")
         .with("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true");
-    let [_, notes] = incident.tool.run(&format!("inspect {id}"), 0).await;
+    let notes = incident.scripted(&format!("inspect {id}"), 0).await.stderr;
     assert!(notes.contains("BatchSize=64 ") && notes.contains("restore BatchSize"), "{notes}");
 }
 
@@ -128,12 +127,12 @@ async fn first_help_halves_the_batch_until_the_redrive_finishes() {
     let play = async |source, error_type| {
         let BlockedShard { incident, id, _server } =
             BlockedShard::start(source, error_type, 2).await;
-        incident.run(&format!("leasehold skip {id} --output skipped"), 0).await;
+        incident.scripted_in_shell(&format!("leasehold skip {id} --output skipped"), 0).await;
         // Half of this size would fail in the same way.
         let mut command =
             format!("leasehold redrive {FILE} --apply --out-of-order --batch-size 100");
         for size in [4, 2] {
-            let error = incident.run(&command, 1).await;
+            let error = incident.scripted_in_shell(&command, 1).await.error();
             println!("{error}");
             command = advised(&error, "").to_owned();
             assert_eq!(
@@ -141,7 +140,7 @@ async fn first_help_halves_the_batch_until_the_redrive_finishes() {
                 format!("leasehold redrive {FILE} --apply --out-of-order --batch-size {size}")
             );
         }
-        incident.run(&command, 0).await;
+        incident.scripted_in_shell(&command, 0).await;
         assert_eq!(incident.applied().await, BACKLOG);
     };
     tokio::join!(
@@ -158,13 +157,14 @@ async fn wait_for_a_function_that_runs_out_names_its_setting() {
     incident.fail_calls(|numbers| {
         (numbers.len() > 1).then(|| (0, Reply::ok(json!(null)).after(secs(900))))
     });
-    let error = incident.run("leasehold redrive --apply --out-of-order", 1).await;
+    let error =
+        incident.scripted_in_shell("leasehold redrive --apply --out-of-order", 1).await.error();
     println!("{error}");
     assert_eq!(
         advised(&error, "raise LEASEHOLD_TARGET_TIMEOUT_MS"),
         "leasehold redrive --apply --out-of-order"
     );
-    incident.run(advised(&error, "too much time"), 0).await;
+    incident.scripted_in_shell(advised(&error, "too much time"), 0).await;
     assert_eq!(incident.applied().await, [1, 2]);
 }
 
@@ -174,12 +174,16 @@ async fn killed_program_finishes_with_a_longer_wait() {
         Incident::start(1).await.with("LEASEHOLD_TARGET_TIMEOUT_MS", "1000").with("DELAY", "900");
     incident.store(&incident.batch(0, &[1], &[]));
     let error = incident
-        .run("leasehold redrive --apply --out-of-order --yes -- sh -c 'sleep $DELAY; cat'", 1)
-        .await;
+        .scripted_in_shell(
+            "leasehold redrive --apply --out-of-order --yes -- sh -c 'sleep $DELAY; cat'",
+            1,
+        )
+        .await
+        .error();
 
     // The first delay was longer only so that no stall of the tool could let the program finish.
     let incident = incident.with("LEASEHOLD_TARGET_TIMEOUT_MS", "600000").with("DELAY", "2");
-    incident.run(advised(&error, "raise LEASEHOLD_TARGET_TIMEOUT_MS"), 0).await;
+    incident.scripted_in_shell(advised(&error, "raise LEASEHOLD_TARGET_TIMEOUT_MS"), 0).await;
     assert!(incident.storage().documents.is_empty());
 }
 
@@ -191,9 +195,12 @@ async fn advised_repair_of_parked_keys_keeps_the_batch_size() {
     incident.fail_calls(|numbers| {
         (numbers.len() > 1).then(|| (0, Reply::function_error("MemoryError", "")))
     });
-    let refusal = incident.run("leasehold redrive --apply --unpark --batch-size 1", 2).await;
+    let refusal = incident
+        .scripted_in_shell("leasehold redrive --apply --unpark --batch-size 1", 2)
+        .await
+        .error();
     let redrive = refusal.split('`').find(|part| part.starts_with("leasehold redrive"));
-    let refusal = incident.run(redrive.unwrap(), 5).await;
-    incident.run(advised(&refusal, "only counts or appends"), 0).await;
+    let refusal = incident.scripted_in_shell(redrive.unwrap(), 5).await.error();
+    incident.scripted_in_shell(advised(&refusal, "only counts or appends"), 0).await;
     assert_eq!(incident.applied().await, [1, 2]);
 }

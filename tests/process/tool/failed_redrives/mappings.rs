@@ -1,6 +1,6 @@
 //! A queue that the event source mappings of several functions share (§redrive-own-records).
 
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 
@@ -46,15 +46,16 @@ async fn advised_skips_leave_the_other_functions_batches() {
         None,
     ])
     .await;
-    let [plan, warning] = incident.tool.run(DRY_RUN, 0).await;
+    let Finished { stdout: plan, stderr: warning, .. } = incident.scripted(DRY_RUN, 0).await;
     println!("{plan}{warning}");
     assert!(plan.lines().nth(2).unwrap().ends_with(&format!("{FUNCTION}:billing")), "{plan}");
     assert!(warning.contains("--apply would be refused") && !plan.contains("--apply"), "{warning}");
     let report: Value =
-        serde_json::from_str(&incident.tool.ok(&format!("{DRY_RUN} --json")).await).unwrap();
+        serde_json::from_str(&incident.scripted(&format!("{DRY_RUN} --json"), 0).await.stdout)
+            .unwrap();
     assert_eq!(report["batches"][3]["function"], format!("{FUNCTION}:billing:7"));
 
-    let refusal = incident.run(APPLY, 5).await;
+    let refusal = incident.scripted_in_shell(APPLY, 5).await.error();
     assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
     let skips = |function: &str| {
         let help = refusal.lines().find(|line| line.contains(function)).unwrap();
@@ -62,7 +63,7 @@ async fn advised_skips_leave_the_other_functions_batches() {
     };
     assert_eq!(skips("worker"), "--skip 1 --skip 3");
 
-    incident.run(&format!("{APPLY} {}", skips("billing")), 0).await;
+    incident.scripted_in_shell(&format!("{APPLY} {}", skips("billing")), 0).await;
     assert!(!incident.printed().contains(WARNING), "{}", incident.printed());
     assert_eq!(incident.applied().await, [1, 3, 5]);
     assert_eq!(Vec::from_iter(incident.storage().documents.keys().copied()), [2, 4]);
@@ -71,10 +72,10 @@ async fn advised_skips_leave_the_other_functions_batches() {
 #[tokio::test]
 async fn messages_that_are_left_alone_may_be_another_functions() {
     let incident = failures_of(&[Some("billing")]).await;
-    let [_, warning] = incident.tool.run("redrive --apply --out-of-order", 0).await;
+    let warning = incident.scripted("redrive --apply --out-of-order", 0).await.stderr;
     let advice = "may be another function's, which a dry run with --include-mapping names";
     assert!(warning.contains(advice), "{warning}");
-    assert!(incident.tool.ok(DRY_RUN).await.contains("function:billing"));
+    assert!(incident.scripted(DRY_RUN, 0).await.stdout.contains("function:billing"));
     assert_eq!(incident.storage().documents.len(), 1);
 }
 
@@ -85,15 +86,17 @@ async fn advice_for_a_renamed_handler_keeps_the_order() {
     let own = incident.batch(0, &[3], &[]);
     let records = [Record { sequence, ..own.records[0].clone() }].into();
     incident.store(&FailedBatch { records, ..own });
-    let refusal = incident.run(APPLY, 5).await;
+    let refusal = incident.scripted_in_shell(APPLY, 5).await.error();
     let advice =
         "until the last name, also --skip the batches for which a dry run shows no FUNCTION";
     assert!(refusal.contains(advice), "{refusal}");
 
-    let plan = incident.tool.ok(DRY_RUN).await;
+    let plan = incident.scripted(DRY_RUN, 0).await.stdout;
     let unnamed = plan.lines().find_map(|row| row.strip_suffix(" -")?.split_whitespace().last());
-    incident.run(&format!("{APPLY} --skip 2 --skip {}", unnamed.expect(&plan)), 0).await;
-    incident.run(APPLY, 0).await;
+    incident
+        .scripted_in_shell(&format!("{APPLY} --skip 2 --skip {}", unnamed.expect(&plan)), 0)
+        .await;
+    incident.scripted_in_shell(APPLY, 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3]);
 }
 
@@ -102,11 +105,11 @@ async fn advised_repair_of_parked_keys_takes_no_skipped_batch() {
     let incident = failures_of(&[Some("worker"), Some("billing")]).await;
     let parked = [("parked".to_owned(), AttributeValue::Ss(vec!["key".into()]))];
     incident.world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), parked.into()).await;
-    incident.run(&format!("{APPLY} --skip 2"), 0).await;
+    incident.scripted_in_shell(&format!("{APPLY} --skip 2"), 0).await;
 
     let printed = incident.printed();
     let repair = printed.split('`').find(|part| part.starts_with("leasehold redrive"));
-    incident.run(repair.expect(&printed), 0).await;
+    incident.scripted_in_shell(repair.expect(&printed), 0).await;
     assert_eq!(incident.applied().await, [1]);
 }
 
@@ -115,12 +118,12 @@ async fn refusal_of_unpark_advises_no_skip() {
     let incident = failures_of(&[Some("worker"), Some("billing")])
         .await
         .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed");
-    let refusal = incident.run(&format!("{APPLY} --unpark"), 5).await;
+    let refusal = incident.scripted_in_shell(&format!("{APPLY} --unpark"), 5).await.error();
     assert!(
         refusal.contains("billing") && refusal.contains("leave --include-mapping out"),
         "{refusal}"
     );
-    incident.run("leasehold redrive --apply --unpark --out-of-order", 0).await;
+    incident.scripted_in_shell("leasehold redrive --apply --unpark --out-of-order", 0).await;
     assert_eq!(incident.storage().documents.len(), 2);
 }
 
@@ -138,11 +141,13 @@ async fn script_needs_yes_and_is_warned_of_another_function() {
     ] {
         give_up(&incident, 1, function).await;
         let before = incident.applied().await;
-        incident.run(&format!("leasehold {DRY_RUN} --apply --out-of-order {handler}"), 5).await;
+        incident
+            .scripted_in_shell(&format!("leasehold {DRY_RUN} --apply --out-of-order {handler}"), 5)
+            .await;
         assert_eq!(incident.applied().await, before);
         assert!(incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty());
 
-        incident.run(&format!("{APPLY} {handler}"), 0).await;
+        incident.scripted_in_shell(&format!("{APPLY} {handler}"), 0).await;
         assert_eq!(incident.printed().contains(WARNING), warns, "{}", incident.printed());
         assert_eq!(incident.storage().documents.is_empty(), handler != FILE);
     }
@@ -154,15 +159,16 @@ async fn terminal_is_asked_once() {
         [("billing", ""), ("worker", ""), ("billing", "-- cat"), ("worker", "--from FILE")]
     {
         let incident = failures_of(&[Some(function)]).await;
-        let file = incident.folder.path().join("skipped").display().to_string();
+        let file = incident.path("skipped").display().to_string();
         let line = format!("{DRY_RUN} --apply --out-of-order {}", options.replace("FILE", &file));
-        let declined = incident.tool.declining(&line).await;
-        assert!(declined.screen.contains("UNFILTERED"), "{declined:?}");
+        let declined = incident.declining(&line, 5).await;
+        assert_eq!(declined.questions.len(), 1, "{declined:?}");
+        assert!(declined.stderr.contains("UNFILTERED"), "{declined:?}");
         assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
 
-        let agreed = incident.tool.agreeing(&line, 0).await;
-        assert_eq!(agreed.questions(), ["Redrive anyway?"], "{line}");
-        assert!(agreed.screen.contains("1 record applied"), "{agreed:?}");
+        let agreed = incident.agreeing(&line, 0).await;
+        assert_eq!(agreed.questions, ["Redrive anyway?"], "{line}");
+        assert!(agreed.stderr.contains("1 record applied"), "{agreed:?}");
     }
 }
 
@@ -172,7 +178,7 @@ async fn files_and_exports_only_name_the_functions() {
     for options in
         ["--export copy", "--from skipped --edit", "--from skipped --apply --out-of-order --yes"]
     {
-        incident.run(&format!("leasehold {DRY_RUN} {options}"), 0).await;
+        incident.scripted_in_shell(&format!("leasehold {DRY_RUN} {options}"), 0).await;
         let printed = incident.printed();
         for function in ["worker", "billing"] {
             assert!(
@@ -187,11 +193,11 @@ async fn files_and_exports_only_name_the_functions() {
 async fn several_functions_are_refused_before_the_editor_opens() {
     let incident =
         failures_of(&[Some("worker"), Some("billing")]).await.editing_with("s/: 1$/: 10/");
-    let refusal = incident.run(EDIT, 5).await;
+    let refusal = incident.scripted_in_shell(EDIT, 5).await.error();
     assert!(refusal.contains("with --skip 2"), "{refusal}");
     assert!(!incident.printed().contains(EDITOR_OPENS) && incident.storage().hidden.is_empty());
 
-    incident.run(&format!("{EDIT} --skip 2"), 0).await;
+    incident.scripted_in_shell(&format!("{EDIT} --skip 2"), 0).await;
     assert_eq!(incident.applied().await, [10]);
     assert_eq!(Vec::from_iter(incident.storage().documents.keys().copied()), [2]);
 }
@@ -199,9 +205,9 @@ async fn several_functions_are_refused_before_the_editor_opens() {
 #[tokio::test]
 async fn script_is_warned_once_before_the_editor_opens() {
     let incident = failures_of(&[Some("old-worker")]).await.editing_with("s/: 1$/: 10/");
-    incident.run(&EDIT.replace(" --yes", ""), 5).await;
+    incident.scripted_in_shell(&EDIT.replace(" --yes", ""), 5).await;
     assert!(!incident.printed().contains(EDITOR_OPENS), "{}", incident.printed());
-    incident.run(EDIT, 0).await;
+    incident.scripted_in_shell(EDIT, 0).await;
     let printed = incident.printed();
     let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
     assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");
@@ -217,9 +223,9 @@ async fn batch_that_arrives_during_the_edit_is_refused() {
         let arrival = async {
             wait::until("the editor", async || incident.printed().contains(EDITOR_OPENS)).await;
             give_up(&incident, 2, Some("billing")).await;
-            std::fs::write(incident.folder.path().join("go"), "").unwrap();
+            std::fs::write(incident.path("go"), "").unwrap();
         };
-        let (refusal, ()) = tokio::join!(incident.run(EDIT, 5), arrival);
+        let refusal = tokio::join!(incident.scripted_in_shell(EDIT, 5), arrival).0.error();
         assert!(refusal.contains("billing") && incident.applied().await.is_empty(), "{refusal}");
         assert_eq!(incident.storage().documents.len(), 2);
         let (_, kept) = refusal.split_once("your text is kept in ").expect(&refusal);

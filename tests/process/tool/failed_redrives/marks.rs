@@ -23,7 +23,7 @@ impl Incident {
     pub(super) async fn stops(&self, line: &str) -> String {
         let applied = self.applied().await;
         let stored = self.storage().documents.clone();
-        let error = self.run(line, 5).await;
+        let error = self.scripted_in_shell(line, 5).await.error();
         assert!(error.contains(" marked record"), "{line}\n{error}");
         assert_eq!(self.applied().await, applied, "{line}");
         assert_eq!(self.storage().documents, stored, "{line}");
@@ -31,8 +31,8 @@ impl Incident {
     }
 
     async fn redrive_an_export(&self) {
-        self.run("leasehold redrive --export exported", 0).await;
-        self.run("leasehold redrive --from exported --apply --out-of-order", 0).await;
+        self.scripted_in_shell("leasehold redrive --export exported", 0).await;
+        self.scripted_in_shell("leasehold redrive --from exported --apply --out-of-order", 0).await;
     }
 }
 
@@ -41,12 +41,12 @@ async fn failed_edit_that_was_continued_is_not_repeated() {
     let incident = Incident::with_four_records(&[2]).await;
     let first = format!("{APPLY} --edit");
     incident.handler.lock().unwrap().is_broken = true;
-    let error = incident.run(&first, 1).await;
+    let error = incident.scripted_in_shell(&first, 1).await.error();
     incident.end_faults();
-    incident.run(advised(&error, "fix it"), 0).await;
+    incident.scripted_in_shell(advised(&error, "fix it"), 0).await;
 
     let refusal = incident.stops(&first).await;
-    incident.run(advised(&refusal, PASS_OVER), 0).await;
+    incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
 }
 
@@ -59,7 +59,7 @@ async fn queue_or_bucket_does_not_repeat_its_export() {
 
         let refusal =
             incident.stops(&format!("leasehold redrive {from} --apply --out-of-order")).await;
-        incident.run(advised(&refusal, PASS_OVER), 0).await;
+        incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 3, 4, 5], "{from}");
         assert!(incident.storage().documents.is_empty(), "{from}");
     }
@@ -68,11 +68,11 @@ async fn queue_or_bucket_does_not_repeat_its_export() {
 #[tokio::test]
 async fn program_is_not_repeated_under_another_spelling() {
     let incident = Incident::with_four_records(&[]).await;
-    std::fs::write(incident.folder.path().join("h.sh"), "cat >>events").unwrap();
-    incident.run(&format!("{APPLY} -- sh h.sh"), 0).await;
+    std::fs::write(incident.path("h.sh"), "cat >>events").unwrap();
+    incident.scripted_in_shell(&format!("{APPLY} -- sh h.sh"), 0).await;
 
     let refusal = incident.stops(&format!("{APPLY} -- sh ./h.sh")).await;
-    incident.run(advised(&refusal, PASS_OVER), 0).await;
+    incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
     let mut handled = Handler::default();
     for event in incident.read("events").lines() {
         let _reply = handled.call(&serde_json::from_str(event).unwrap());
@@ -83,11 +83,11 @@ async fn program_is_not_repeated_under_another_spelling() {
 #[tokio::test]
 async fn copy_of_a_file_is_not_repeated() {
     let incident = Incident::with_four_records(&[]).await;
-    incident.run(APPLY, 0).await;
-    incident.run("cp skipped copy", 0).await;
+    incident.scripted_in_shell(APPLY, 0).await;
+    incident.scripted_in_shell("cp skipped copy", 0).await;
 
     let refusal = incident.stops("leasehold redrive --from copy --apply --out-of-order").await;
-    incident.run(advised(&refusal, PASS_OVER), 0).await;
+    incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
 }
 
@@ -95,12 +95,12 @@ async fn copy_of_a_file_is_not_repeated() {
 async fn piped_file_is_not_repeated() {
     let incident = Incident::with_four_records(&[]).await;
     let piped = "cat skipped | leasehold redrive --from - --apply --out-of-order";
-    incident.run(piped, 0).await;
+    incident.scripted_in_shell(piped, 0).await;
     incident.stops(APPLY).await;
 
     let refusal = incident.stops(piped).await;
     assert!(refusal.contains("pipe the same input"), "{refusal}");
-    incident.run(&format!("cat skipped | {}", advised(&refusal, PASS_OVER)), 0).await;
+    incident.scripted_in_shell(&format!("cat skipped | {}", advised(&refusal, PASS_OVER)), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
 }
 
@@ -119,7 +119,7 @@ async fn trial_that_swallowed_an_export_loses_nothing() {
         }
         let refusal = incident.stops(&redrive).await;
         // An empty text matches the first line of help, which users follow.
-        incident.run(advised(&refusal, ""), 0).await;
+        incident.scripted_in_shell(advised(&refusal, ""), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 3, 4], "{from}");
         assert!(incident.storage().documents.is_empty(), "{from}");
     }
@@ -129,14 +129,14 @@ async fn trial_that_swallowed_an_export_loses_nothing() {
 async fn dropped_record_can_be_corrected_later() {
     for from in [FILE, QUEUE] {
         let incident = Incident::with_four_records(&[2]).await.editing_with("/?$/d");
-        incident.run(&format!("{APPLY} --edit --yes"), 0).await;
+        incident.scripted_in_shell(&format!("{APPLY} --edit --yes"), 0).await;
         assert_eq!(incident.applied().await, [1, 3, 4]);
 
         let incident = incident.editing_with("/: [134]$/d; s/?$//");
         let refusal = incident
             .stops(&format!("leasehold redrive {from} --edit --apply --out-of-order --yes"))
             .await;
-        incident.run(advised(&refusal, DELIVER), 0).await;
+        incident.scripted_in_shell(advised(&refusal, DELIVER), 0).await;
         assert_eq!(incident.applied().await, [1, 3, 4, 2], "{from}");
     }
 }
@@ -145,10 +145,10 @@ async fn dropped_record_can_be_corrected_later() {
 async fn batch_that_failed_before_any_delivery_can_be_edited_again() {
     let incident = Incident::with_four_records(&[1]).await.editing_with("/: 2$/d");
     let edit = format!("{APPLY} --edit --yes");
-    incident.run(&edit, 1).await;
+    incident.scripted_in_shell(&edit, 1).await;
 
     let incident = incident.editing_with("s/?$//");
-    incident.run(&edit, 0).await;
+    incident.scripted_in_shell(&edit, 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
 }
 
@@ -156,11 +156,11 @@ async fn batch_that_failed_before_any_delivery_can_be_edited_again() {
 async fn advice_does_not_repeat_the_batches_before_the_mark() {
     let incident = Incident::with_four_records(&[]).await;
     incident.fail_calls(|_| Some((0, Reply::ok(json!({})))));
-    incident.run(&format!("{APPLY} --skip 1"), 0).await;
+    incident.scripted_in_shell(&format!("{APPLY} --skip 1"), 0).await;
     incident.end_faults();
 
     let refusal = incident.stops(APPLY).await;
-    incident.run(advised(&refusal, DELIVER), 0).await;
+    incident.scripted_in_shell(advised(&refusal, DELIVER), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
 }
 
@@ -172,11 +172,11 @@ async fn unmarked_copies_of_marked_records_are_passed_over_too() {
         for numbers in [[1, 2, 3], [2, 3, 4]] {
             incident.store(&incident.own_batch(0, &numbers, &[]));
         }
-        incident.run_until_call(APPLY, 1, 1, incident.press_ctrl_c()).await;
+        incident.scripted_until_call(APPLY, 1, 1, incident.press_ctrl_c()).await;
 
         let refusal =
             incident.stops(&format!("leasehold redrive {from} --apply --out-of-order")).await;
-        incident.run(advised(&refusal, PASS_OVER), 0).await;
+        incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 3, 4], "{from}");
     }
 }
@@ -191,11 +191,11 @@ async fn kill_before_a_mark_repeats_only_that_batch() {
     };
     // The outer shell turns the signal into an exit code.
     let line = format!(r#"sh -c 'sh -c "echo \$\$ >pid; exec {APPLY}"; exit $?'"#);
-    tokio::join!(incident.run(&line, 137), kill);
+    tokio::join!(incident.scripted_in_shell(&line, 137), kill);
     incident.end_faults();
 
     let refusal = incident.stops(APPLY).await;
-    incident.run(advised(&refusal, PASS_OVER), 0).await;
+    incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4, 3, 4]);
 }
 
@@ -206,14 +206,17 @@ async fn partly_marked_aggregate_delivers_only_its_other_user_records() {
     incident.fail_calls(|numbers| {
         numbers.contains(&2).then(|| (0, Reply::function_error("ValueError", "not yet")))
     });
-    incident.run(&format!("{APPLY} --deaggregate --batch-size 1"), 1).await;
+    incident.scripted_in_shell(&format!("{APPLY} --deaggregate --batch-size 1"), 1).await;
     incident.end_faults();
 
     let refusal = incident.stops(APPLY).await;
     assert!(refusal.contains("found 1 marked record in"), "{refusal}");
-    let unseen = incident.run(&format!("{APPLY} --edit --unconfirmed delete"), 5).await;
+    let unseen = incident
+        .scripted_in_shell(&format!("{APPLY} --edit --unconfirmed delete"), 5)
+        .await
+        .error();
     assert!(unseen.contains("it is a KPL aggregate"), "{unseen}");
-    incident.run(advised(&refusal, PASS_OVER), 0).await;
+    incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3]);
     assert!(incident.stops(&format!("{APPLY} --deaggregate")).await.contains("found 3 marked"));
 }
@@ -222,11 +225,11 @@ async fn partly_marked_aggregate_delivers_only_its_other_user_records() {
 async fn turning_transactions_on_or_off_repeats_nothing() {
     for (before, after) in [("", "lists"), ("lists", "")] {
         let incident = Incident::with_four_records(&[]).await.with(TABLES, before);
-        incident.run(&format!("{APPLY} --yes --skip 2"), 0).await;
+        incident.scripted_in_shell(&format!("{APPLY} --yes --skip 2"), 0).await;
 
         let incident = incident.with(TABLES, after);
         let refusal = incident.stops(&format!("{APPLY} --yes")).await;
-        incident.run(advised(&refusal, PASS_OVER), 0).await;
+        incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
         let mut applied = incident.applied().await;
         applied.sort_unstable();
         assert_eq!(applied, [1, 2, 3, 4], "from {before:?} to {after:?}");
@@ -237,9 +240,11 @@ async fn turning_transactions_on_or_off_repeats_nothing() {
 async fn half_finished_batch_of_a_queue_or_bucket_repeats() {
     for from in [QUEUE, BUCKET] {
         let incident = Incident::with_four_records(&[4]).await;
-        let error =
-            incident.run(&format!("leasehold redrive {from} --apply --out-of-order"), 1).await;
-        incident.run(advised(&error, "correct it"), 0).await;
+        let error = incident
+            .scripted_in_shell(&format!("leasehold redrive {from} --apply --out-of-order"), 1)
+            .await
+            .error();
+        incident.scripted_in_shell(advised(&error, "correct it"), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 3, 3, 4], "{from}");
         assert!(incident.world.dynamo.rows(TABLE).await.is_empty(), "{from}");
     }
@@ -249,7 +254,7 @@ async fn half_finished_batch_of_a_queue_or_bucket_repeats() {
 async fn denied_mark_warns_once_and_stops_nothing() {
     let incident = Incident::with_four_records(&[]).await;
     incident.deny_marks();
-    incident.run(APPLY, 0).await;
+    incident.scripted_in_shell(APPLY, 0).await;
     let printed = incident.printed();
     assert_eq!(printed.matches("warning: cannot mark").count(), 1, "{printed}");
     assert!(printed.contains("dynamodb:UpdateItem"), "{printed}");
@@ -264,7 +269,7 @@ async fn mark_survives_a_lost_reply_and_a_shared_row() {
         incident.store(&incident.batch(0, &numbers, &[]));
     }
     incident.world.dynamo_proxy.rule(Rule::on("UpdateItem").once().drop_reply());
-    incident.run(APPLY, 0).await;
+    incident.scripted_in_shell(APPLY, 0).await;
     assert!(!incident.printed().contains("warning"), "{}", incident.printed());
     assert_eq!(incident.world.dynamo.rows(TABLE).await.len(), 1);
     for line in [1, 2] {

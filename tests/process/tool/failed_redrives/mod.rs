@@ -33,8 +33,6 @@ mod storage;
 mod throttles;
 mod totals;
 
-use std::process::Stdio;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use aws_sdk_dynamodb::types::AttributeValue;
@@ -44,11 +42,11 @@ use leasehold::Record;
 use leasehold::destination::{FailedBatch, Fit};
 use leasehold::time::Timestamp;
 use leasehold_testkit::proxy::{Error, FaultProxy, Gate, Rule};
-use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::target::Reply;
 use serde_json::json;
-use tokio::io::AsyncReadExt;
 
 use self::storage::{Storage, serve_storage};
+use super::fixture::{Finished, Fixture, Watch, wraps_fixture};
 use super::redrive::{failed, without_payload};
 use super::*;
 
@@ -107,53 +105,29 @@ impl Handler {
 
 /// The same batches in a file, a queue and a bucket, where their ids count from 1.
 struct Incident {
-    world: World,
-    tool: Tool,
+    fixture: Fixture,
     storage: Arc<Mutex<Storage>>,
     handler: Arc<Mutex<Handler>>,
-    lambda: FaultProxy,
-    folder: tempfile::TempDir,
-    /// The latest command's process id, and its standard error so far.
-    process: AtomicU32,
-    printed: Mutex<Vec<u8>>,
-    /// How long a command is expected to print nothing.
-    silence: std::time::Duration,
-    _target: Target,
+    watch: Watch,
 }
+
+wraps_fixture!(Incident);
 
 impl Incident {
     async fn start(shards: usize) -> Self {
-        let world = world(shards).await;
-        world.dynamo.create_table("lists", "id", None).await;
-        let storage = Arc::<Mutex<Storage>>::default();
         let handler = Arc::<Mutex<Handler>>::default();
         let called = handler.clone();
-        let target = Target::start(move |event| called.lock().unwrap().call(&event)).await;
-        let lambda = FaultProxy::start(&target.url()).await;
-        let folder = tempfile::tempdir().unwrap();
-        let binaries = std::path::Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
-        let tool = Tool::of(&world)
-            .with("AWS_ENDPOINT_URL", serve_storage(storage.clone()).await)
-            .with("AWS_ENDPOINT_URL_LAMBDA", lambda.url())
-            .with("LEASEHOLD_HANDLER", "lambda:worker")
-            .with("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed")
-            .with(BUCKET_OWNER, ACCOUNT)
-            .with("PATH", format!("{}:/usr/bin:/bin", binaries.display()))
-            .with("TMPDIR", folder.path().display())
-            .with("VISUAL", "sed -i.old -e 's/?$//'");
-        let (process, printed, silence) = Default::default();
-        Self {
-            world,
-            tool,
-            storage,
-            handler,
-            lambda,
-            folder,
-            process,
-            printed,
-            silence,
-            _target: target,
-        }
+        let call = move |event: Value| called.lock().unwrap().call(&event);
+        let mut fixture = Fixture::with_handler(shards, call).await;
+        fixture.world.dynamo.create_table("lists", "id", None).await;
+
+        let storage = Arc::<Mutex<Storage>>::default();
+        fixture.set("AWS_ENDPOINT_URL", serve_storage(storage.clone()).await);
+        fixture.set("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed");
+        fixture.set(BUCKET_OWNER, ACCOUNT);
+        fixture.unset("LEASEHOLD_START_AT");
+        fixture.edit_with("s/?$//");
+        Self { fixture, storage, handler, watch: Watch::default() }
     }
 
     /// The stream is paused, and no shard has gone past any batch. So a redrive needs no `--out-of-order`.
@@ -164,26 +138,23 @@ impl Incident {
             let key = format!("{STREAM}:shardId-{shard:012}");
             incident.world.dynamo.put_row(TABLE, &key, row.into()).await;
         }
-        incident.tool.ok("pause").await;
+        incident.scripted("pause", 0).await;
         incident
     }
 
     fn without(mut self, name: &str) -> Self {
-        self.tool.0.retain(|(other, _)| other != name);
+        self.unset(name);
         self
     }
 
     fn with(mut self, name: &str, value: &str) -> Self {
-        self.tool.0.retain(|(other, _)| other != name);
-        Self { tool: self.tool.with(name, value), ..self }
+        self.set(name, value);
+        self
     }
 
-    fn editing_with(self, script: &str) -> Self {
-        self.with("VISUAL", &format!("sed -i.old -e '{script}'"))
-    }
-
-    fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.folder.path().join(name)).unwrap()
+    fn editing_with(mut self, script: &str) -> Self {
+        self.edit_with(script);
+        self
     }
 
     fn batch(&self, shard: u32, numbers: &[u64], wrong: &[u64]) -> FailedBatch {
@@ -216,54 +187,31 @@ impl Incident {
         let documents = &mut self.storage().documents;
         documents.insert(documents.len() + 1, document);
         let lines = Vec::from_iter(documents.values().cloned());
-        std::fs::write(self.folder.path().join("skipped"), lines.join("\n")).unwrap();
+        std::fs::write(self.path("skipped"), lines.join("\n")).unwrap();
     }
 
     fn storage(&self) -> std::sync::MutexGuard<'_, Storage> {
         self.storage.lock().unwrap()
     }
 
+    /// The standard error of the latest command in a shell, so far.
     fn printed(&self) -> String {
-        String::from_utf8_lossy(&self.printed.lock().unwrap()).into_owned()
+        self.watch.stderr()
     }
 
-    /// Runs a line in a shell, asserts that it exits with `code`, and returns its error from the first line on.
-    async fn run(&self, line: &str, code: i32) -> String {
-        let mut shell = child::async_command("/bin/sh");
-        shell
-            .envs(self.tool.0.clone())
-            .current_dir(&self.folder)
-            .args(["-c", &format!("exec {line}")]);
-        let mut process = shell
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        self.process.store(process.id().unwrap(), Ordering::SeqCst);
-        self.printed.lock().unwrap().clear();
-        let mut stderr = process.stderr.take().unwrap();
-        let mut chunk = Vec::new();
-        while wait::beyond(self.silence, line, stderr.read_buf(&mut chunk)).await.unwrap() > 0 {
-            self.printed.lock().unwrap().append(&mut chunk);
-        }
-        let printed = self.printed();
-        assert_eq!(
-            within(line, process.wait()).await.unwrap().code(),
-            Some(code),
-            "{line}\n{printed}"
-        );
-        printed.split_inclusive('\n').skip_while(|line| !line.starts_with("leasehold: ")).collect()
+    /// Runs a line in a shell without a terminal, and asserts that it exits with `code`.
+    async fn scripted_in_shell(&self, line: &str, code: i32) -> Finished {
+        self.watch.scripted(self.shell(line), code).await
     }
 
-    /// Like [`Self::run`]. The reply of the handler's call with this number waits for `event`.
-    async fn run_until_call(
+    /// Like [`Self::scripted_in_shell`]. The reply of the handler's call with this number waits for `event`.
+    async fn scripted_until_call(
         &self,
         line: &str,
         code: i32,
         call: u64,
         event: impl Future<Output = ()>,
-    ) -> String {
+    ) -> Finished {
         let gate = Gate::new();
         let held = self.lambda.rule(Rule::on("Invoke").nth(call).hold_reply(&gate));
         let meanwhile = async {
@@ -271,11 +219,11 @@ impl Incident {
             event.await;
             gate.open();
         };
-        tokio::join!(self.run(line, code), meanwhile).0
+        tokio::join!(self.scripted_in_shell(line, code), meanwhile).0
     }
 
     async fn press_ctrl_c(&self) {
-        child::kill("INT", self.process.load(Ordering::SeqCst));
+        self.watch.signal("INT");
         wait::until("the signal's notice", async || self.printed().contains("stopping after"))
             .await;
     }

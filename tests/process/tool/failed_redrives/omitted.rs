@@ -17,11 +17,11 @@ async fn expiring_message_is_stored_again_and_then_delivered() {
 
     let line = format!("leasehold redrive {QUEUE} --apply --out-of-order --keep-going");
     incident.handler.lock().unwrap().is_broken = true;
-    incident.run(&line, 1).await;
+    incident.scripted_in_shell(&line, 1).await;
     let stored = Vec::from_iter(incident.storage().documents.values().cloned());
     assert_matches!(&stored[..], [new] if *new != message && new.contains("payloadOmitted"));
 
     incident.end_faults();
-    incident.run(&line, 0).await;
+    incident.scripted_in_shell(&line, 0).await;
     assert_eq!(incident.applied().await, [7]);
 }

@@ -16,9 +16,9 @@ async fn failure_in(function: Option<&str>) -> Incident {
 #[tokio::test]
 async fn warning_names_both_handlers() {
     let incident = failure_in(Some("billing:live")).await;
-    incident.run(&format!("leasehold redrive {QUEUE} --export exported"), 0).await;
+    incident.scripted_in_shell(&format!("leasehold redrive {QUEUE} --export exported"), 0).await;
     for options in [FILE, "--from exported", "--from exported --apply --out-of-order --yes"] {
-        incident.run(&format!("leasehold redrive {options}"), 0).await;
+        incident.scripted_in_shell(&format!("leasehold redrive {options}"), 0).await;
         let printed = incident.printed();
         let both = format!("failed in {FUNCTION}:billing:live, but would go to lambda:worker");
         assert!(printed.contains(&both) && printed.contains(WARNING), "{printed}");
@@ -29,7 +29,12 @@ async fn warning_names_both_handlers() {
 #[tokio::test]
 async fn warning_comes_once_before_the_editor_opens() {
     let incident = failure_in(Some("billing")).await.editing_with("s/: 1$/: 10/");
-    incident.run(&format!("leasehold redrive {FILE} --edit --apply --out-of-order --yes"), 0).await;
+    incident
+        .scripted_in_shell(
+            &format!("leasehold redrive {FILE} --edit --apply --out-of-order --yes"),
+            0,
+        )
+        .await;
     let printed = incident.printed();
     let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
     assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");
@@ -46,7 +51,7 @@ async fn chosen_or_equal_handler_gives_no_warning() {
         (Some("billing"), "--apply --out-of-order"),
     ] {
         let incident = failure_in(function).await;
-        incident.run(&format!("leasehold redrive {options}"), 0).await;
+        incident.scripted_in_shell(&format!("leasehold redrive {options}"), 0).await;
         assert!(!incident.printed().contains(WARNING), "{options}: {}", incident.printed());
     }
 }
@@ -55,7 +60,7 @@ async fn chosen_or_equal_handler_gives_no_warning() {
 #[ignore = "needs Python: make test-all"]
 async fn terminal_asks_before_another_handler_gets_a_file() {
     let incident = failure_in(Some("billing")).await;
-    let file = incident.folder.path().join("skipped");
+    let file = incident.path("skipped");
     let line = format!("leasehold redrive --from {} --apply --out-of-order", file.display());
     assert_eq!(answer(&incident, &line, "n\n", async {}).await, Some(5));
     assert_ne!(answer(&incident, &line, "\x03", async {}).await, Some(0));
@@ -71,7 +76,10 @@ async fn only_copy_goes_to_another_handler_only_with_consent() {
         let incident = failure_in(Some("worker")).await;
         for target in ["--handler lambda:other", "-- cat", "--runtime -- cat", "--edit -- cat"] {
             incident
-                .run(&format!("leasehold redrive {from} --apply --out-of-order {target}"), 5)
+                .scripted_in_shell(
+                    &format!("leasehold redrive {from} --apply --out-of-order {target}"),
+                    5,
+                )
                 .await;
             let printed = incident.printed();
             assert!(printed.contains(&format!("lambda:worker {LOSS}")), "{printed}");
@@ -80,15 +88,25 @@ async fn only_copy_goes_to_another_handler_only_with_consent() {
         }
 
         // As the warning advises for a trial.
-        incident.run(&format!("leasehold redrive {from} --export copy"), 0).await;
-        incident.run("leasehold redrive --from copy --apply --out-of-order -- tee trial", 0).await;
+        incident.scripted_in_shell(&format!("leasehold redrive {from} --export copy"), 0).await;
+        incident
+            .scripted_in_shell(
+                "leasehold redrive --from copy --apply --out-of-order -- tee trial",
+                0,
+            )
+            .await;
         assert_eq!(incident.read("trial").lines().count(), 1);
-        incident.run(&format!("leasehold redrive {from} --apply --out-of-order"), 0).await;
+        incident
+            .scripted_in_shell(&format!("leasehold redrive {from} --apply --out-of-order"), 0)
+            .await;
         assert_eq!(incident.applied().await, [1]);
 
         incident.store(&incident.batch(0, &[2], &[]));
         incident
-            .run(&format!("leasehold redrive {from} --apply --out-of-order --yes -- cat"), 0)
+            .scripted_in_shell(
+                &format!("leasehold redrive {from} --apply --out-of-order --yes -- cat"),
+                0,
+            )
             .await;
         assert!(incident.printed().contains(LOSS) && incident.storage().documents.is_empty());
     };
@@ -98,15 +116,21 @@ async fn only_copy_goes_to_another_handler_only_with_consent() {
 #[tokio::test]
 async fn batches_name_the_handler_if_no_setting_does() {
     let mut incident = failure_in(Some("worker")).await;
-    incident.tool.0.retain(|(name, _)| name != "LEASEHOLD_HANDLER");
+    incident.unset("LEASEHOLD_HANDLER");
     for target in ["--handler lambda:other", "-- cat"] {
         let error = incident
-            .run(&format!("leasehold redrive {QUEUE} --apply --out-of-order {target}"), 5)
-            .await;
+            .scripted_in_shell(
+                &format!("leasehold redrive {QUEUE} --apply --out-of-order {target}"),
+                5,
+            )
+            .await
+            .error();
         assert!(error.contains(&format!("function:worker {LOSS}")), "{error}");
         assert!(incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty());
     }
-    incident.run("leasehold redrive --apply --out-of-order --handler lambda:worker", 0).await;
+    incident
+        .scripted_in_shell("leasehold redrive --apply --out-of-order --handler lambda:worker", 0)
+        .await;
     assert_eq!(incident.applied().await, [1]);
 }
 
@@ -121,7 +145,7 @@ async fn batches_name_the_handler_of_a_reader_that_is_configured_in_code() {
     let rows = format!("--stream {STREAM} --table {TABLE}");
     let line =
         format!("leasehold --function reader redrive {rows} {QUEUE} --apply --out-of-order -- cat");
-    assert!(incident.run(&line, 5).await.contains(LOSS));
+    assert!(incident.scripted_in_shell(&line, 5).await.error().contains(LOSS));
     assert!(incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty());
 }
 
@@ -138,7 +162,9 @@ async fn own_function_a_file_and_a_reader_without_one_ask_nothing() {
     ] {
         let incident =
             failure_in(Some("worker")).await.with(&format!("LEASEHOLD_{variable}"), value);
-        incident.run(&format!("leasehold redrive --apply --out-of-order {target}"), 0).await;
+        incident
+            .scripted_in_shell(&format!("leasehold redrive --apply --out-of-order {target}"), 0)
+            .await;
         assert!(!incident.printed().contains(LOSS), "{target}: {}", incident.printed());
         assert!(incident.storage().documents.is_empty(), "{target}");
     }

@@ -11,12 +11,14 @@ async fn message_that_is_no_failure_document_is_counted_apart() {
         incident.store(&incident.batch(0, &[1], &[]));
         incident.store_text("a test from the console".to_owned());
         incident.store_text(json!({ "Event": "s3:TestEvent" }).to_string());
-        let plan = incident.tool.ok(&format!("redrive {from}")).await;
+        let plan = incident.scripted(&format!("redrive {from}"), 0).await.stdout;
         assert!(plan.contains(&format!("1 batch with 1 record{foreign}")), "{plan}");
 
         let other = FailedBatch { namespace: Some("other".into()), ..incident.batch(0, &[2], &[]) };
         incident.store(&other);
-        incident.run(&format!("leasehold redrive {from} --apply --json >report"), 0).await;
+        incident
+            .scripted_in_shell(&format!("leasehold redrive {from} --apply --json >report"), 0)
+            .await;
         let printed = incident.printed();
         assert!(printed.contains(&format!("applied{unselected}{foreign}.")), "{printed}");
         let report: Value = serde_json::from_str(&incident.read("report")).unwrap();

@@ -26,11 +26,11 @@ async fn given_up(ranges: [[usize; 2]; 3]) -> Incident {
 async fn range_within_an_earlier_one_doubles_nothing() {
     for from in [QUEUE, BUCKET] {
         let incident = given_up([[1, 2], [1, 1], [2, 3]]).await;
-        incident.run(&format!("{APPLY} {from}"), 1).await;
+        incident.scripted_in_shell(&format!("{APPLY} {from}"), 1).await;
         assert_eq!(incident.applied().await, [1, 2]);
 
         incident.end_faults();
-        incident.run(&format!("{APPLY} {from}"), 0).await;
+        incident.scripted_in_shell(&format!("{APPLY} {from}"), 0).await;
         assert_eq!(incident.applied().await, [1, 2, 3]);
         assert!(incident.storage().documents.is_empty());
     }
@@ -39,7 +39,7 @@ async fn range_within_an_earlier_one_doubles_nothing() {
 #[tokio::test]
 async fn batches_before_a_separate_range_are_deleted() {
     let incident = given_up([[1, 2], [1, 1], [3, 3]]).await;
-    incident.run(APPLY, 1).await;
+    incident.scripted_in_shell(APPLY, 1).await;
     assert_eq!(Vec::from_iter(incident.storage().documents.keys().copied()), [3]);
 }
 
@@ -49,14 +49,14 @@ async fn readers_batch_without_a_receipt_needs_yes() {
         let incident = Incident::start(1).await.with("LEASEHOLD_TRANSACTION_TABLES", "lists");
         incident.store(&incident.batch(0, &[1], &[]));
         let line = format!("leasehold redrive {from} --apply --out-of-order");
-        let error = incident.run(&line, 5).await;
+        let error = incident.scripted_in_shell(&line, 5).await.error();
         assert!(
             incident.printed().contains("1 batch without a receipt") && error.contains("--yes"),
             "{error}"
         );
         assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
 
-        incident.run(&format!("{line} --yes"), 0).await;
+        incident.scripted_in_shell(&format!("{line} --yes"), 0).await;
         assert_eq!(incident.applied().await, [1]);
     }
 }

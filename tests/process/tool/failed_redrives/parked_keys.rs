@@ -33,9 +33,9 @@ async fn selection_warns_once_and_a_script_needs_yes() {
         (CHILD, format!("{BUCKET} --shard 1,2")),
     ] {
         let incident = parked_in(shard).await;
-        incident.run(&format!("{APPLY} {options}"), 5).await;
+        incident.scripted_in_shell(&format!("{APPLY} {options}"), 5).await;
         assert!(incident.applied().await.is_empty());
-        incident.run(&format!("{APPLY} {options} --yes"), 0).await;
+        incident.scripted_in_shell(&format!("{APPLY} {options} --yes"), 0).await;
         let printed = incident.printed();
         assert_eq!(printed.matches(WARNING).count(), 1, "{options}: {printed}");
         assert!(printed.contains("in that case, leave these options out"), "{printed}");
@@ -46,7 +46,7 @@ async fn selection_warns_once_and_a_script_needs_yes() {
 #[tokio::test]
 async fn warning_comes_before_the_editor_opens() {
     let incident = parked_in(SHARD).await.editing_with("s/: 3$/: 30/");
-    incident.run(&format!("{APPLY} {FILE} --skip 1 --edit --yes"), 0).await;
+    incident.scripted_in_shell(&format!("{APPLY} {FILE} --skip 1 --edit --yes"), 0).await;
     let printed = incident.printed();
     let (before, after) = printed.split_once(EDITOR_OPENS).unwrap();
     assert!(before.contains(WARNING) && !after.contains(WARNING), "{printed}");
@@ -56,15 +56,15 @@ async fn warning_comes_before_the_editor_opens() {
 async fn export_or_edit_of_a_part_asks() {
     for (command, part) in [("--export copy", "--shard 1"), ("--from skipped --edit", "--skip 1")] {
         let incident = parked_in(SHARD).await.editing_with("s/: 3$/: 30/");
-        let files = || std::fs::read_dir(&incident.folder).unwrap().count();
-        incident.run(&format!("leasehold redrive {command} {part}"), 5).await;
+        let files = || std::fs::read_dir(incident.folder()).unwrap().count();
+        incident.scripted_in_shell(&format!("leasehold redrive {command} {part}"), 5).await;
         assert!(incident.printed().contains(WARNING), "{}", incident.printed());
         assert_eq!(files(), 1, "only the file of the batches");
 
-        incident.run(&format!("leasehold redrive {command}"), 0).await;
+        incident.scripted_in_shell(&format!("leasehold redrive {command}"), 0).await;
         let is_edit = command.contains("--edit");
         let file = if is_edit { "edited-*" } else { "copy" };
-        incident.run(&format!("{APPLY} --from {file}"), 0).await;
+        incident.scripted_in_shell(&format!("{APPLY} --from {file}"), 0).await;
         assert_eq!(incident.applied().await, [2, if is_edit { 30 } else { 3 }]);
     }
 }
@@ -81,12 +81,15 @@ async fn unknown_shard_is_refused_and_an_expired_one_is_not() {
         .put_row(TABLE, &format!("{STREAM}:shardId-000000000006"), row.into())
         .await;
     for options in ["--apply", "--export copy", QUEUE, FILE] {
-        let error = incident.run(&format!("leasehold redrive --shard 0,7 {options}"), 3).await;
+        let error = incident
+            .scripted_in_shell(&format!("leasehold redrive --shard 0,7 {options}"), 3)
+            .await
+            .error();
         assert!(error.contains("has no shard shardId-000000000007"), "{error}");
     }
     assert!(incident.applied().await.is_empty() && incident.storage().hidden.is_empty());
 
-    incident.run(&format!("{APPLY} --out-of-order --shard 0,5,6"), 0).await;
+    incident.scripted_in_shell(&format!("{APPLY} --out-of-order --shard 0,5,6"), 0).await;
     assert_eq!(incident.applied().await, [1, 2]);
 }
 
@@ -94,7 +97,7 @@ async fn unknown_shard_is_refused_and_an_expired_one_is_not() {
 async fn whole_redrive_or_dry_run_gives_no_warning() {
     let incident = parked_in(SHARD).await;
     for options in ["--shard 1", "--export copy", "--apply --keep-going"] {
-        incident.run(&format!("leasehold redrive {options}"), 0).await;
+        incident.scripted_in_shell(&format!("leasehold redrive {options}"), 0).await;
         assert!(!incident.printed().contains(WARNING), "{options}: {}", incident.printed());
     }
     assert_eq!(incident.applied().await, [2, 3]);
@@ -104,7 +107,7 @@ async fn whole_redrive_or_dry_run_gives_no_warning() {
 async fn selection_without_parked_keys_gives_no_warning() {
     for options in ["--skip 1", "--shard 1"] {
         let incident = given_up_across_a_split().await;
-        incident.run(&format!("{APPLY} --out-of-order {QUEUE} {options}"), 0).await;
+        incident.scripted_in_shell(&format!("{APPLY} --out-of-order {QUEUE} {options}"), 0).await;
         assert!(!incident.printed().contains(WARNING), "{options}: {}", incident.printed());
         assert_eq!(incident.applied().await, [3]);
     }
@@ -138,7 +141,7 @@ async fn yes_answers_the_question() {
 async fn unpark_of_a_standard_queue_advises_a_repair_only_if_keys_are_parked() {
     let refusal = async |incident: Incident| {
         let incident = incident.with("LEASEHOLD_ON_FAILURE", QUEUE.trim_start_matches("--from "));
-        let refusal = incident.run(&format!("{APPLY} --unpark"), 2).await;
+        let refusal = incident.scripted_in_shell(&format!("{APPLY} --unpark"), 2).await.error();
         assert!(incident.applied().await.is_empty());
         refusal
     };

@@ -9,7 +9,7 @@ async fn with_bare_handler() -> Incident {
     let incident = Incident::start(2).await;
     incident.store(&incident.batch(0, &[1, 2], &[]));
     incident.store(&incident.batch(1, &[3], &[]));
-    std::fs::write(incident.folder.path().join("app.py"), "handler() { cat; }\n").unwrap();
+    std::fs::write(incident.path("app.py"), "handler() { cat; }\n").unwrap();
     incident
 }
 
@@ -17,13 +17,14 @@ async fn with_bare_handler() -> Incident {
 async fn redrive_printing(incident: &Incident, output: &str, code: i32) -> String {
     incident.storage().documents.clear();
     incident.store(&incident.batch(0, &[1], &[]));
-    std::fs::write(incident.folder.path().join("output"), output).unwrap();
+    std::fs::write(incident.path("output"), output).unwrap();
     let error = incident
-        .run(
+        .scripted_in_shell(
             "leasehold redrive --apply --out-of-order --yes -- sh -c 'cat >/dev/null; cat output'",
             code,
         )
-        .await;
+        .await
+        .error();
     assert_eq!(incident.storage().documents.is_empty(), code == 0, "{output}\n{error}");
     error
 }
@@ -37,7 +38,7 @@ async fn program_that_reads_no_batch_is_rejected() {
                 let line = format!(
                     "leasehold redrive {from} --apply --out-of-order --yes {options} -- sh app.py"
                 );
-                let error = incident.run(&line, 2).await;
+                let error = incident.scripted_in_shell(&line, 2).await.error();
                 assert!(error.contains("use --runtime with"), "{error}");
                 for misleading in ["interrupted", "may repeat", "continue with"] {
                     assert!(!incident.printed().contains(misleading), "{}", incident.printed());
@@ -61,14 +62,14 @@ async fn program_that_reads_only_a_part_is_rejected() {
         let redrive = "leasehold redrive --apply --out-of-order --batch-size 1000";
         for options in [QUEUE, BUCKET, FILE, "--keep-going"] {
             let line = format!("{redrive} {options} -- dd bs={part} count=1");
-            let error = incident.run(&line, 2).await;
+            let error = incident.scripted_in_shell(&line, 2).await.error();
             assert!(error.contains("only a part of its batch, which may repeat"), "{error}");
             assert!(
                 incident.storage().documents.len() == 1 && incident.storage().hidden.is_empty()
             );
         }
 
-        incident.run(&format!("{redrive} -- tee event"), 0).await;
+        incident.scripted_in_shell(&format!("{redrive} -- tee event"), 0).await;
         let event: Value = serde_json::from_str(&incident.read("event")).unwrap();
         assert_eq!(event["Records"].as_array().unwrap().len(), numbers.len());
     }
@@ -78,7 +79,12 @@ async fn program_that_reads_only_a_part_is_rejected() {
 async fn final_line_feed_may_stay_unread() {
     let incident = Incident::start(1).await.with("LEASEHOLD_HANDLER", "count");
     incident.store(&incident.batch(0, &[1], &[]));
-    incident.run(&format!("leasehold redrive {FILE} --apply --out-of-order -- tee event"), 0).await;
+    incident
+        .scripted_in_shell(
+            &format!("leasehold redrive {FILE} --apply --out-of-order -- tee event"),
+            0,
+        )
+        .await;
     let length = incident.read("event").len();
     let incident = Incident::start(1).await.with("LEASEHOLD_HANDLER", "count");
     incident.store(&incident.batch(0, &[1], &[]));
@@ -87,7 +93,7 @@ async fn final_line_feed_may_stay_unread() {
             "leasehold redrive --apply --out-of-order -- dd bs=1 count={}",
             length - unread
         );
-        incident.run(&line, code).await;
+        incident.scripted_in_shell(&line, code).await;
         assert_eq!(incident.storage().documents.is_empty(), code == 0);
     }
 }
@@ -95,10 +101,15 @@ async fn final_line_feed_may_stay_unread() {
 #[tokio::test]
 async fn rejected_program_leaves_no_pause_of_unpark() {
     let incident = with_bare_handler().await;
-    incident.run("leasehold redrive --apply --unpark --out-of-order --yes -- sh app.py", 2).await;
-    assert!(!incident.tool.ok("status").await.contains("PAUSED"));
+    incident
+        .scripted_in_shell(
+            "leasehold redrive --apply --unpark --out-of-order --yes -- sh app.py",
+            2,
+        )
+        .await;
+    assert!(!incident.scripted("status", 0).await.stdout.contains("PAUSED"));
 
-    incident.run("leasehold redrive --apply --unpark --out-of-order", 0).await;
+    incident.scripted_in_shell("leasehold redrive --apply --unpark --out-of-order", 0).await;
     assert_eq!(incident.applied().await.len(), 3);
 }
 
@@ -106,12 +117,18 @@ async fn rejected_program_leaves_no_pause_of_unpark() {
 async fn rejection_names_the_file_that_has_the_edits() {
     let incident = with_bare_handler().await.editing_with("s/: 1$/: 10/");
     let error = incident
-        .run(&format!("leasehold redrive {FILE} --edit --apply --out-of-order -- sh app.py"), 2)
-        .await;
+        .scripted_in_shell(
+            &format!("leasehold redrive {FILE} --edit --apply --out-of-order -- sh app.py"),
+            2,
+        )
+        .await
+        .error();
     assert!(!error.contains("-- sh app.py"), "{error}");
 
     let from = advised(&error, "the corrected command");
-    incident.run(&format!("leasehold redrive {from} --apply --out-of-order"), 0).await;
+    incident
+        .scripted_in_shell(&format!("leasehold redrive {from} --apply --out-of-order"), 0)
+        .await;
     assert!(incident.applied().await.contains(&10));
 }
 
@@ -120,7 +137,10 @@ async fn command_true_discards_the_records() {
     for program in ["true", "/usr/bin/true"] {
         let incident = with_bare_handler().await;
         incident
-            .run(&format!("leasehold redrive --apply --out-of-order --yes -- {program}"), 0)
+            .scripted_in_shell(
+                &format!("leasehold redrive --apply --out-of-order --yes -- {program}"),
+                0,
+            )
             .await;
         assert!(incident.printed().contains("3 records applied"), "{}", incident.printed());
         assert!(incident.storage().documents.is_empty());

@@ -12,7 +12,7 @@ async fn paused() -> Incident {
     let incident = Incident::start(1).await;
     let parked = AttributeValue::Ss(vec!["key".into(), "idle".into()]);
     incident.world.dynamo.put_row(TABLE, ROW, [("parked".to_owned(), parked)].into()).await;
-    incident.tool.ok("pause").await;
+    incident.scripted("pause", 0).await;
     incident
 }
 
@@ -41,13 +41,14 @@ async fn release_asks_only_about_its_own_key_and_hides_no_message() {
         let incident =
             paused().await.with("LEASEHOLD_ON_FAILURE", from.trim_start_matches("--from "));
         incident.store(&incident.batch(0, &[1], &[]));
-        incident.tool.ok("parked --release idle").await;
+        incident.scripted("parked --release idle", 0).await;
 
-        let typed = incident.tool.declining("parked --release key").await;
-        assert!(typed.screen.contains("some wait in arn:"), "{typed:?}");
+        let typed = incident.declining("parked --release key", 5).await;
+        assert_eq!(typed.questions.len(), 1, "{typed:?}");
+        assert!(typed.stderr.contains("some wait in arn:"), "{typed:?}");
         assert!(is_parked(&incident, "key").await && incident.storage().hidden.is_empty());
 
-        incident.tool.ok("parked --release key --yes").await;
+        incident.scripted("parked --release key --yes", 0).await;
         assert!(!is_parked(&incident, "key").await);
     }
 }
@@ -78,7 +79,7 @@ async fn release_asks_if_it_cannot_rule_waiting_records_out() {
     assert!(is_parked(&incident, "key").await);
 
     incident.world.dynamo.put_row(TABLE, ROW, free).await;
-    incident.tool.ok("parked --release key").await;
+    incident.scripted("parked --release key", 0).await;
     assert!(!is_parked(&incident, "key").await);
 }
 
@@ -90,12 +91,15 @@ async fn release_asks_while_messages_are_delayed() {
     assert_release_asks(&incident.tool, "wait for its delivery delay, and redrive first").await;
     assert!(is_parked(&incident, "key").await);
 
-    let [_, warning] = incident.tool.run("parked --release idle --yes", 0).await;
+    let warning = incident.scripted("parked --release idle --yes", 0).await.stderr;
     assert!(warning.contains("would OVERTAKE"), "{warning}");
 
     incident.storage().delayed.clear();
-    incident.tool.ok("redrive --apply").await;
-    assert_eq!(incident.tool.run("parked --release key", 0).await[1].matches("warning").count(), 0);
+    incident.scripted("redrive --apply", 0).await;
+    assert_eq!(
+        incident.scripted("parked --release key", 0).await.stderr.matches("warning").count(),
+        0
+    );
     assert!(!is_parked(&incident, "key").await);
     assert_eq!(incident.applied().await, [1]);
 }
@@ -108,7 +112,7 @@ async fn release_asks_if_the_stream_is_resumed_during_its_search() {
     let search = queue.rule(Rule::on("ReceiveMessage").nth(1).hold_reply(&gate));
     let resume = async {
         search.hit(1).await;
-        incident.tool.ok("resume").await;
+        incident.scripted("resume", 0).await;
         gate.open();
     };
     let tool = incident.tool.clone().with("AWS_ENDPOINT_URL_SQS", queue.url());
@@ -129,12 +133,12 @@ async fn redrive_waits_for_the_older_batches_of_a_renamed_table() {
         ..incident.batch(0, &[2], &[])
     });
 
-    let error = incident.run("leasehold redrive --apply", 5).await;
+    let error = incident.scripted_in_shell("leasehold redrive --apply", 5).await.error();
     // The old table has no rows, so nothing shows that the batch's key is parked.
-    let error = incident.run(advised(&error, "older table"), 5).await;
-    incident.run(advised(&error, "--out-of-order"), 0).await;
-    incident.run("leasehold redrive --apply", 0).await;
-    incident.tool.ok("parked --release key").await;
+    let error = incident.scripted_in_shell(advised(&error, "older table"), 5).await.error();
+    incident.scripted_in_shell(advised(&error, "--out-of-order"), 0).await;
+    incident.scripted_in_shell("leasehold redrive --apply", 0).await;
+    incident.scripted("parked --release key", 0).await;
     assert_eq!(incident.applied().await, [1, 2]);
 }
 
@@ -143,7 +147,7 @@ async fn unpark_passes_another_stacks_batches() {
     let incident = paused().await;
     store_in_old_table(&incident, Some("billing"));
     store_in_old_table(&incident, None);
-    incident.run("leasehold redrive --apply --unpark", 0).await;
+    incident.scripted_in_shell("leasehold redrive --apply --unpark", 0).await;
     assert!(!is_parked(&incident, "key").await);
     assert_eq!(incident.storage().documents.len(), 2);
 }
@@ -153,10 +157,11 @@ async fn unpark_passes_another_stacks_batches() {
 async fn unpark_to_a_program_leaves_an_unnamed_handlers_batches_only_with_yes() {
     let incident = paused().await.with("LEASEHOLD_HANDLER", "count");
     store_in_old_table(&incident, None);
-    let error = incident.run("leasehold redrive --apply --unpark -- cat", 5).await;
+    let error =
+        incident.scripted_in_shell("leasehold redrive --apply --unpark -- cat", 5).await.error();
     assert_eq!(advised(&error, "older table"), "leasehold redrive --table old --apply -- cat");
     assert!(is_parked(&incident, "key").await);
 
-    incident.run("leasehold redrive --apply --unpark --yes -- cat", 0).await;
+    incident.scripted_in_shell("leasehold redrive --apply --unpark --yes -- cat", 0).await;
     assert!(!is_parked(&incident, "key").await);
 }

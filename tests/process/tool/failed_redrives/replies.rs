@@ -19,12 +19,12 @@ async fn misplaced_failure_keeps_the_batch() {
     let as_string = json!({ "batchItemFailures": failures }).to_string();
     for reply in [json!(as_string), json!({ "batchItemFailure": failures })] {
         let incident = replying(reply).await;
-        let error = incident.run(APPLY, 1).await;
+        let error = incident.scripted_in_shell(APPLY, 1).await.error();
         assert!(error.contains(CAUSE), "{error}");
         assert_eq!(incident.storage().documents.len(), 1);
 
         incident.end_faults();
-        incident.run(advised(&error, "if the handler is wrong"), 0).await;
+        incident.scripted_in_shell(advised(&error, "if the handler is wrong"), 0).await;
         assert_eq!(incident.applied().await, [1, 2]);
     }
 }
@@ -34,11 +34,11 @@ async fn misplaced_failure_keeps_the_batch() {
 async fn server_error_or_error_document_keeps_the_batch() {
     for reply in [json!({ "statusCode": 500 }), json!({ "errorMessage": "down" })] {
         let incident = replying(reply).await;
-        let error = incident.run(APPLY, 1).await;
+        let error = incident.scripted_in_shell(APPLY, 1).await.error();
         assert_eq!(incident.storage().documents.len(), 1);
 
         incident.end_faults();
-        incident.run(advised(&error, "if the handler is wrong"), 0).await;
+        incident.scripted_in_shell(advised(&error, "if the handler is wrong"), 0).await;
         assert_eq!(incident.applied().await, [1, 2]);
     }
 }
@@ -55,15 +55,15 @@ async fn server_error_of_lambda_is_retried_only_after_a_known_timeout() {
     };
 
     let incident = failing_once().await;
-    let error = incident.run(APPLY, 1).await;
+    let error = incident.scripted_in_shell(APPLY, 1).await.error();
     assert!(error.contains("first wait for the handler's timeout"), "{error}");
     assert!(incident.applied().await.is_empty());
-    incident.run(APPLY, 0).await;
+    incident.scripted_in_shell(APPLY, 0).await;
     assert_eq!(incident.applied().await, [1]);
 
     let incident = failing_once().await.with("LEASEHOLD_TARGET_TIMEOUT_MS", "1000");
     let began = std::time::Instant::now();
-    incident.run(APPLY, 0).await;
+    incident.scripted_in_shell(APPLY, 0).await;
     assert!(began.elapsed().as_secs() >= 11 && incident.printed().contains("may repeat"));
     assert_eq!(incident.applied().await, [1]);
 }
@@ -72,7 +72,7 @@ async fn server_error_of_lambda_is_retried_only_after_a_known_timeout() {
 async fn misplaced_failure_beside_writes_commits_nothing() {
     let reply = json!({ "TransactItems": [], "batchItemFailure": [{ "itemIdentifier": "2" }] });
     let incident = replying(reply).await.with("LEASEHOLD_TRANSACTION_TABLES", "lists");
-    let error = incident.run(&format!("{APPLY} --yes"), 1).await;
+    let error = incident.scripted_in_shell(&format!("{APPLY} --yes"), 1).await.error();
     assert!(error.contains("a transaction covers all records"), "{error}");
     assert_eq!(incident.storage().documents.len(), 1);
 }
@@ -82,8 +82,8 @@ async fn programs_misspelled_failure_keeps_the_batch() {
     let incident = replying(Value::Null).await;
     let script =
         r#"cat >/dev/null; echo working; echo '{"batchItemFailure": [{"itemIdentifier": "2"}]}'"#;
-    std::fs::write(incident.folder.path().join("handle"), script).unwrap();
-    let error = incident.run(&format!("{APPLY} --yes -- sh handle"), 1).await;
+    std::fs::write(incident.path("handle"), script).unwrap();
+    let error = incident.scripted_in_shell(&format!("{APPLY} --yes -- sh handle"), 1).await.error();
     assert!(error.contains(CAUSE), "{error}");
     assert_eq!(incident.storage().documents.len(), 1);
 }
@@ -93,7 +93,7 @@ async fn empty_list_succeeds_beside_a_sequence_number() {
     let as_string = json!({ "batchItemFailures": [], "lastIdentifier": "2" }).to_string();
     for reply in [json!(as_string), json!({ "batchItemFailure": [], "last": "2" })] {
         let incident = replying(reply).await;
-        incident.run(APPLY, 0).await;
+        incident.scripted_in_shell(APPLY, 0).await;
         assert!(incident.storage().documents.is_empty());
     }
 }
@@ -102,7 +102,7 @@ async fn empty_list_succeeds_beside_a_sequence_number() {
 async fn misplaced_failure_is_ignored_if_failures_are_not_reported() {
     let reply = json!({ "batchItemFailure": [{ "itemIdentifier": "2" }] });
     let incident = replying(reply).await.with("LEASEHOLD_REPORT_BATCH_ITEM_FAILURES", "false");
-    incident.run(APPLY, 0).await;
+    incident.scripted_in_shell(APPLY, 0).await;
     assert!(incident.storage().documents.is_empty());
 }
 
@@ -110,7 +110,7 @@ async fn misplaced_failure_is_ignored_if_failures_are_not_reported() {
 async fn only_real_writes_need_transactions() {
     for (items, code) in [(json!([{ "Put": {} }]), 1), (json!([]), 0), (Value::Null, 0)] {
         let incident = replying(json!({ "TransactItems": items })).await;
-        let error = incident.run(APPLY, code).await;
+        let error = incident.scripted_in_shell(APPLY, code).await.error();
         assert_eq!(error.contains("this command cannot commit"), code == 1, "{error}");
     }
 }
@@ -124,20 +124,27 @@ async fn state_fails_its_batch_only_with_windows() {
     let function = format!("{APPLY} --handler lambda:other");
     let windowed = replying(state.clone()).await.with("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", "60");
     for line in [printing(&state), function.clone()] {
-        let error = windowed.run(&line, 1).await;
+        let error = windowed.scripted_in_shell(&line, 1).await.error();
         assert!(error.contains("returned a state, but a redrive has no window"), "{error}");
         assert_eq!(windowed.storage().documents.len(), 1);
     }
 
     // A handler that stores the records itself returns an empty state, or none.
     windowed
-        .run(&printing(&json!({ "state": {} })).replace(APPLY, &format!("{APPLY} {FILE}")), 0)
+        .scripted_in_shell(
+            &printing(&json!({ "state": {} })).replace(APPLY, &format!("{APPLY} {FILE}")),
+            0,
+        )
         .await;
     windowed.end_faults();
-    windowed.run(&function, 0).await;
+    windowed.scripted_in_shell(&function, 0).await;
     assert_eq!(windowed.applied().await, [1, 2]);
 
     for line in [printing(&state), function] {
-        replying(state.clone()).await.with("LEASEHOLD_HANDLER", "count").run(&line, 0).await;
+        replying(state.clone())
+            .await
+            .with("LEASEHOLD_HANDLER", "count")
+            .scripted_in_shell(&line, 0)
+            .await;
     }
 }

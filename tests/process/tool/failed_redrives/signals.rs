@@ -19,7 +19,7 @@ impl Incident {
     /// Presses Ctrl-C after an earlier one, and waits until the tool has printed `notice`.
     async fn press_again(&self, notice: &str) {
         tokio::time::sleep(REPEAT_WINDOW * 10).await;
-        child::kill("INT", self.process.load(Ordering::SeqCst));
+        self.watch.signal("INT");
         wait::until(notice, async || self.printed().contains(notice)).await;
     }
 }
@@ -81,11 +81,11 @@ async fn second_signal_during_a_functions_call_lets_the_batch_end() {
             incident.press_ctrl_c().await;
             incident.press_again(WAITING).await;
         };
-        incident.run_until_call(&line, 1, 1, press_twice).await;
+        incident.scripted_until_call(&line, 1, 1, press_twice).await;
         assert!(!incident.printed().contains("quit at once"), "{}", incident.printed());
         assert_eq!(Vec::from_iter(incident.storage().documents.keys().copied()), [2]);
 
-        incident.run(&line, 0).await;
+        incident.scripted_in_shell(&line, 0).await;
         assert_eq!(incident.applied().await, [1, 2]);
     };
     tokio::join!(trial(QUEUE), trial(BUCKET));
@@ -100,7 +100,7 @@ async fn third_signal_quits_with_a_warning() {
         incident.press_again("wait for the function's timeout plus 10 s").await;
     };
     incident
-        .run_until_call("leasehold redrive --apply --out-of-order", 130, 1, press_three_times)
+        .scripted_until_call("leasehold redrive --apply --out-of-order", 130, 1, press_three_times)
         .await;
     assert_eq!(incident.storage().documents.len(), 2);
 }
@@ -118,6 +118,6 @@ async fn second_signal_quits_while_no_call_is_running() {
         incident.press_again("repeat it to quit at once").await;
     };
     let line = format!("leasehold redrive {QUEUE} --apply --out-of-order");
-    tokio::join!(incident.run(&line, 130), press_twice);
+    tokio::join!(incident.scripted_in_shell(&line, 130), press_twice);
     assert!(!incident.printed().contains(WAITING), "{}", incident.printed());
 }

@@ -1,6 +1,6 @@
 //! A `credential_process` that is slow, as when it asks for a code.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -26,9 +26,9 @@ impl Incident {
         let mut incident = Self::start(1).await;
         incident.store(&incident.batch(0, &[1, 2], &[]));
         incident.store(&incident.batch(0, &[3, 4], &[]));
-        let config = incident.folder.path().join("config");
+        let config = incident.path("config");
         std::fs::write(&config, "[profile vault]\ncredential_process = sh program\n").unwrap();
-        std::fs::write(incident.folder.path().join("program"), PROGRAM).unwrap();
+        std::fs::write(incident.path("program"), PROGRAM).unwrap();
         incident.tool.0.retain(|(name, _)| !name.contains("ACCESS_KEY"));
         incident
             .with("AWS_CONFIG_FILE", config.to_str().unwrap())
@@ -42,7 +42,7 @@ impl Incident {
     }
 
     async fn assert_repairs_with_one_renewal(&self) {
-        self.run(REPAIR, 0).await;
+        self.scripted_in_shell(REPAIR, 0).await;
         let printed = self.printed();
         assert_eq!(self.applied().await, [1, 2, 3, 4], "{printed}");
         assert_eq!((self.starts(), printed.matches(NOTE).count()), (2, 1), "{printed}");
@@ -107,7 +107,7 @@ async fn pause_outlasts_a_renewal() {
 async fn stream_role_reuses_the_loaded_keys() {
     for line in ["status", "tail --no-follow", "run --in-memory --no-follow -- cat"] {
         let incident = Incident::with_slow_renewals(8).await.with_stream_role(false).await;
-        incident.run(&format!("leasehold {line}"), 0).await;
+        incident.scripted_in_shell(&format!("leasehold {line}"), 0).await;
         assert_eq!(incident.starts(), 1, "{line}");
     }
 }
@@ -115,6 +115,6 @@ async fn stream_role_reuses_the_loaded_keys() {
 #[tokio::test]
 async fn keys_that_sts_rejects_are_not_reused() {
     let incident = Incident::with_slow_renewals(0).await.with_stream_role(true).await;
-    incident.run("leasehold status", 0).await;
+    incident.scripted_in_shell("leasehold status", 0).await;
     assert_eq!(incident.starts(), 2);
 }

@@ -18,8 +18,8 @@ fn accepting(requests: usize) -> Fault {
 /// The notes of `inspect`, and the refusal of `skip`.
 async fn advice_for(shard: &BlockedShard) -> [String; 2] {
     let BlockedShard { incident, id, .. } = shard;
-    let [_, notes] = incident.tool.run(&format!("inspect {id}"), 0).await;
-    [notes, incident.run(&format!("leasehold skip {id}"), 5).await]
+    let notes = incident.scripted(&format!("inspect {id}"), 0).await.stderr;
+    [notes, incident.scripted_in_shell(&format!("leasehold skip {id}"), 5).await.error()]
 }
 
 #[tokio::test]
@@ -35,7 +35,7 @@ async fn throttled_shard_catches_up_with_the_advised_batch_size() {
         assert!(!advice.contains(|c: char| c.is_ascii_digit()), "{advice}");
         assert!(advice.ends_with("Otherwise raise the dependency's limit"), "{advice}");
         let incident = shard.incident.with("LEASEHOLD_BATCH_SIZE", "3");
-        let reader = incident.reader().await;
+        let reader = incident.reader_of_whole_batches().await;
         let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
         wait::until("the last record", async || incident.applied().await.contains(&8)).await;
         final_output(&reader).await;
@@ -72,7 +72,7 @@ async fn lambdas_throttle_gets_neither_a_smaller_batch_nor_a_minute() {
         incident.store(&incident.batch(0, numbers, &[]));
         incident.fail_calls(|_| Some((0, Reply::throttled())));
         let command = format!("leasehold redrive {QUEUE} --apply --out-of-order");
-        let error = incident.run(&command, 1).await;
+        let error = incident.scripted_in_shell(&command, 1).await.error();
         assert_eq!(advised(&error, ""), command);
         let printed = incident.printed();
         assert!(!printed.contains(REPEATS) && !printed.contains(RETRYING), "{printed}");
@@ -91,7 +91,7 @@ async fn retries_of_single_records_are_announced_once() {
         calls += 1;
         if calls % 2 == 1 { accepting(0)(numbers) } else { None }
     });
-    incident.run("leasehold redrive --apply --out-of-order", 0).await;
+    incident.scripted_in_shell("leasehold redrive --apply --out-of-order", 0).await;
     assert_eq!(incident.printed().matches(RETRYING).count(), 1, "{}", incident.printed());
     assert_eq!(incident.applied().await, [1, 2]);
 }
@@ -103,7 +103,10 @@ async fn throttled_redrive_finishes_with_its_first_help() {
         let numbers = Vec::from_iter(1..=160);
         incident.store(&incident.batch(0, &numbers, &[]));
         incident.fail_calls(accepting(34));
-        let error = incident.run(&format!("leasehold redrive {from} {options}"), 1).await;
+        let error = incident
+            .scripted_in_shell(&format!("leasehold redrive {from} {options}"), 1)
+            .await
+            .error();
         println!("{error}");
         assert!(error.contains(REPEATS), "{error}");
 
@@ -111,7 +114,7 @@ async fn throttled_redrive_finishes_with_its_first_help() {
         let command = advised(&error, "");
         assert!(command.ends_with("--batch-size 10"), "{error}");
         assert!(error.contains("a size of 1 if the limit is per minute"), "{error}");
-        incident.run(command, 0).await;
+        incident.scripted_in_shell(command, 0).await;
         assert_eq!(incident.applied().await[repeated..], numbers);
     };
     tokio::join!(

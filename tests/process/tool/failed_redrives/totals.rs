@@ -38,8 +38,8 @@ async fn refusal_counts_the_marked_records_of_all_batches() {
     for from in [QUEUE, BUCKET, UNPARK] {
         let incident = Incident::at_rest(1).await;
         incident.store_each(1..=12);
-        incident.run("leasehold redrive --export exported", 0).await;
-        incident.run("leasehold redrive --from exported --apply", 0).await;
+        incident.scripted_in_shell("leasehold redrive --export exported", 0).await;
+        incident.scripted_in_shell("leasehold redrive --from exported --apply", 0).await;
         incident.store_each([13]);
 
         let [first, last] = incident.times_of_marks().await;
@@ -54,7 +54,7 @@ async fn refusal_counts_the_marked_records_of_all_batches() {
         let refusal = incident.stops(&redrive).await;
         let advice = helps(&refusal)[0];
         assert!(advice.contains(DELIVER) && advice.contains("OLD values"), "{refusal}");
-        incident.run(advised(&refusal, PASS_OVER), 0).await;
+        incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
         assert_eq!(incident.applied().await, Vec::from_iter(1..=13), "{from}");
         assert!(incident.storage().documents.is_empty(), "{from}");
     }
@@ -64,11 +64,11 @@ async fn refusal_counts_the_marked_records_of_all_batches() {
 async fn refusal_comes_before_the_unmarked_batches_are_delivered() {
     let incident = Incident::at_rest(1).await;
     incident.store_each(1..=3);
-    incident.run(&format!("{APPLY} --skip 1 --skip 2"), 0).await;
+    incident.scripted_in_shell(&format!("{APPLY} --skip 1 --skip 2"), 0).await;
 
     let refusal = incident.stops(&format!("leasehold redrive {BUCKET} --apply")).await;
     assert!(refusal.contains("found 1 marked record in 1 batch,"), "{refusal}");
-    incident.run(advised(&refusal, DELIVER), 0).await;
+    incident.scripted_in_shell(advised(&refusal, DELIVER), 0).await;
     assert_eq!(incident.applied().await, [3, 1, 2, 3]);
 }
 
@@ -78,12 +78,12 @@ async fn file_has_nothing_left_only_once_its_kept_file_is_redriven() {
     // Both batches and the kept file share one row.
     incident.store(&incident.batch(0, &[1, 2], &[]));
     incident.store(&incident.batch(0, &[3, 4], &[4]));
-    let error = incident.run(APPLY, 1).await;
+    let error = incident.scripted_in_shell(APPLY, 1).await.error();
     let refusal = incident.stops(APPLY).await;
     assert!(refusal.contains("found 3 marked records in 2 batches,"), "{refusal}");
     assert!(!refusal.contains(NOTHING_LEFT), "{refusal}");
 
-    incident.run(advised(&error, "correct it"), 0).await;
+    incident.scripted_in_shell(advised(&error, "correct it"), 0).await;
     let refusal = incident.stops(APPLY).await;
     assert!(refusal.contains("found 4 marked records in 2 batches,"), "{refusal}");
     assert!(helps(&refusal)[0].contains(NOTHING_LEFT), "{refusal}");
@@ -94,16 +94,17 @@ async fn file_has_nothing_left_only_once_its_kept_file_is_redriven() {
 async fn total_of_a_partly_received_queue_is_a_minimum() {
     let incident = Incident::at_rest(1).await;
     incident.store_each(1..=3);
-    incident.run(APPLY, 0).await;
+    incident.scripted_in_shell(APPLY, 0).await;
     incident.store_each([4]);
     incident.storage().expiring.insert(1);
     incident.storage().expired = 4;
 
-    let refusal = incident.run(&format!("leasehold redrive {QUEUE} --apply"), 5).await;
+    let refusal =
+        incident.scripted_in_shell(&format!("leasehold redrive {QUEUE} --apply"), 5).await.error();
     assert!(refusal.contains("found at least 3 marked records in 3 batches,"), "{refusal}");
     incident.storage().expired = 0;
     incident.storage().hidden.clear();
-    incident.run(advised(&refusal, PASS_OVER), 0).await;
+    incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
     assert_eq!(incident.applied().await, [1, 2, 3, 4]);
 }
 
@@ -124,19 +125,21 @@ async fn fifo_queue_stops_at_first_and_at_late_marks_with_a_minimum() {
         }
         let others = (1..=12).filter(|line| !marked.contains(line));
         let skips = String::from_iter(others.map(|line| format!(" --skip {line}")));
-        incident.run(&format!("{APPLY} --unconfirmed apply{skips}"), 0).await;
+        incident.scripted_in_shell(&format!("{APPLY} --unconfirmed apply{skips}"), 0).await;
         incident.handler.lock().unwrap().applied.clear();
 
         let queue = queue(&format!("marked-{delivered}.fifo")).await;
         given_up(&incident.world, &queue.arn, &batches).await;
         let incident = incident.with("AWS_ENDPOINT_URL_SQS", Moto::shared().url());
-        let refusal =
-            incident.run(&format!("leasehold redrive --from {} --apply", queue.arn), 5).await;
+        let refusal = incident
+            .scripted_in_shell(&format!("leasehold redrive --from {} --apply", queue.arn), 5)
+            .await
+            .error();
         assert!(refusal.contains(total), "{refusal}");
         assert_eq!(refusal.contains(RISK), delivered > 0, "{refusal}");
         assert_eq!(incident.applied().await, Vec::from_iter(1..=delivered));
 
-        incident.run(advised(&refusal, PASS_OVER), 0).await;
+        incident.scripted_in_shell(advised(&refusal, PASS_OVER), 0).await;
         let unmarked = (1..=12).filter(|number| !marked.contains(&(*number as usize)));
         assert_eq!(incident.applied().await, Vec::from_iter(unmarked));
         assert!(queue.bodies().await.is_empty());
@@ -157,7 +160,7 @@ async fn unmarked_batches_with_receipts_can_be_delivered_alone_without_transacti
         };
         store(0, 1).await;
         store(1, 2).await;
-        incident.run(&format!("{APPLY} --unconfirmed apply"), 0).await;
+        incident.scripted_in_shell(&format!("{APPLY} --unconfirmed apply"), 0).await;
         store(0, 3).await;
         store(1, 4).await;
 
@@ -166,14 +169,14 @@ async fn unmarked_batches_with_receipts_can_be_delivered_alone_without_transacti
         assert!(refusal.contains("found 2 marked records in 2 batches,"), "{refusal}");
         assert!(refusal.contains(RISK) && refusal.contains("add --function"), "{refusal}");
 
-        let refusal = incident.run(advised(&refusal, PASS_OVER), 5).await;
+        let refusal = incident.scripted_in_shell(advised(&refusal, PASS_OVER), 5).await.error();
         assert!(refusal.contains(RISK) && refusal.contains("--unconfirmed apply"), "{refusal}");
         assert_eq!(incident.applied().await, [1, 2]);
         let rest = match from {
             FILE => advised(&refusal, "continue with").replace("delete", "apply"),
             _ => format!("leasehold redrive {from} --apply --unconfirmed apply"),
         };
-        incident.run(&rest, 0).await;
+        incident.scripted_in_shell(&rest, 0).await;
         assert_eq!((incident.owed().await, incident.applied().await), (0, vec![1, 2, 3, 4]));
     };
     for (from, tables) in [(QUEUE, ""), (BUCKET, ""), (FILE, ""), (BUCKET, "lists")] {
