@@ -6,18 +6,18 @@ use crate::tool::redrive::given_up;
 
 /// Gives up one batch for each of these `shards`, in that order, and exports those of shard 0.
 async fn export_of_shard_0(name: &str, shards: &[u32], is_whole: bool) {
-    let (world, folder) = (world(2).await, tempfile::tempdir().unwrap());
+    let mut fixture = Fixture::start(2).await;
     let queue = queue(&format!("exported-{name}.fifo")).await;
-    let batches = (1..).zip(shards).map(|(number, shard)| failed(&world, *shard, &[number]));
-    let tool = given_up(&world, &queue.arn, &Vec::from_iter(batches)).await;
+    let batches =
+        (1..).zip(shards).map(|(number, shard)| failed(&fixture.world, *shard, &[number]));
+    fixture.tool = given_up(&fixture.world, &queue.arn, &Vec::from_iter(batches)).await;
 
-    let file = folder.path().join("exported");
-    let line = format!("redrive --shard 0 --export {}", file.display());
-    let [_, notes] = tool.run(&line, if is_whole { 0 } else { 5 }).await;
+    let line = "redrive --shard 0 --export exported";
+    let notes = fixture.scripted(line, if is_whole { 0 } else { 5 }).await.stderr;
     assert_eq!(notes.contains("LACK"), !is_whole, "{name}: {notes}");
 
     let stored = shards.iter().filter(|shard| **shard == 0).count();
-    let exported = std::fs::read_to_string(file).unwrap().lines().count();
+    let exported = fixture.read("exported").lines().count();
     assert_eq!(exported == stored, is_whole, "{name}: {exported} of {stored}");
     assert_eq!(queue.bodies().await.len(), shards.len(), "{name}");
 }
