@@ -28,18 +28,18 @@ async fn backfill(has_transactions: bool) {
 
     // Users empty their view after the dry run, so that must find out that the reader could not fill it again.
     stack.lambda.deploy(Code::EarlierReader);
-    let plan = stack.run(DRY_RUN, 0).await;
+    let plan = stack.scripted(DRY_RUN, 0).await.text();
     assert_has(&plan, "takes no batches");
     assert_has(&plan, "--apply would FAIL, so do not empty a view");
-    assert_has(&stack.run(APPLY, 2).await, "nothing was changed");
+    assert_has(&stack.scripted(APPLY, 2).await.text(), "nothing was changed");
     assert!(stack.world.dynamo.rows(TABLE).await.is_empty(), "the stream was paused");
 
     stack.lambda.deploy(Code::RustReader);
-    assert_has(&stack.run(DRY_RUN, 0).await, "add --apply");
+    assert_has(&stack.scripted(DRY_RUN, 0).await.text(), "add --apply");
     assert_eq!(stack.lambda.requests(), ["check"; 3]);
 
     stack.set_fault("b", Fault::IsUnavailableOnce);
-    assert_has(&stack.run(APPLY, 0).await, "Delivered 3 items");
+    assert_has(&stack.scripted(APPLY, 0).await.text(), "Delivered 3 items");
     put_item(&stack, "d").await;
     stack.tick().await;
     assert_eq!(stack.stored().await, "a=1 (1), b=1 (1), c=1 (1), d=1 (1)");

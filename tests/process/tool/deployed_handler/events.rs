@@ -13,7 +13,7 @@ async fn event_of_tool(stack: &Stack) -> Value {
     stack.write("a", 1).await;
     stack.give_up_in_trial().await;
     stack.set_fault("a", Fault::Fails);
-    stack.run(REDRIVE_TRIAL, 1).await;
+    stack.scripted(REDRIVE_TRIAL, 1).await;
     stack.clear_fault("a");
     stack.lambda.calls().pop().unwrap().event
 }

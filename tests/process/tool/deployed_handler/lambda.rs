@@ -11,7 +11,6 @@ use axum::{Json, Router};
 use leasehold_testkit::client::REGION;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::moto::ACCOUNT;
-use leasehold_testkit::proxy::FaultProxy;
 use leasehold_testkit::runtime::{Invocation, Outcome};
 use serde_json::{Value, json};
 
@@ -153,8 +152,7 @@ async fn invocation(
 
 pub(super) struct Lambda {
     shared: Shared,
-    /// Its URL is the tool's endpoint.
-    pub(super) proxy: FaultProxy,
+    pub(super) url: String,
 }
 
 impl Lambda {
@@ -166,7 +164,7 @@ impl Lambda {
             .route("/2015-03-31/functions/{name}/configuration", get(configuration))
             .route("/2015-03-31/functions/{name}/invocations", post(invocation));
         let url = serve(routes.with_state(shared.clone())).await;
-        Self { shared, proxy: FaultProxy::start(&url).await }
+        Self { shared, url }
     }
 
     /// Deploys the function with this variable.

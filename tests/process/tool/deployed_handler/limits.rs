@@ -28,14 +28,14 @@ async fn cut_off((fault, limit): (Fault, Limit)) {
         Limit::FunctionTimeout => stack.lambda.set_timeout_secs(4),
     }
     stack.set_fault("a", fault);
-    let error = stack.run(REDRIVE_SKIPPED, 1).await;
+    let error = stack.scripted(REDRIVE_SKIPPED, 1).await.text();
     stack.clear_fault("a");
 
     // A process that had not exited would make these runs, and its old call would write last.
-    stack.run("resume", 0).await;
+    stack.scripted("resume", 0).await;
     stack.write("a", 2).await;
     stack.tick().await;
-    std::fs::write(stack.folder().join(THAW), "").unwrap();
+    std::fs::write(stack.path(THAW), "").unwrap();
     stack.tick().await;
     assert_eq!(stack.ledger(), "a=2\n");
     assert_eq!(stack.lambda.exits(), 1);
@@ -77,7 +77,7 @@ async fn each_stops_before_the_deadline_and_the_tool_continues_after_the_done_re
         stack.lambda.set_timeout_secs(10);
         stack.set_fault("a", Fault::SleepsMs(3_500));
         stack.set_fault("b", Fault::SleepsMs(3_500));
-        stack.run(REDRIVE_TRIAL, 0).await;
+        stack.scripted(REDRIVE_TRIAL, 0).await;
         assert_eq!(stack.ledger(), "a=1\nb=1\nc=1\nd=1\n");
         assert_eq!(stack.lambda.requests(), ["check", "batch", "batch"]);
         assert_eq!(stack.lambda.exits(), 0);
@@ -95,10 +95,10 @@ async fn lost_reply_is_waited_out_for_the_functions_timeout_unless_nothing_was_w
         // A wait with transactions would exceed the test's patience.
         stack.lambda.set_timeout_secs(if has_transactions { 900 } else { 5 });
         let batches = Rule::on("Invoke").matching(|event| event["leaseholdRequest"] == "batch");
-        stack.lambda.proxy.rule(batches.drop_reply());
+        stack.proxy().rule(batches.drop_reply());
 
         let began = Instant::now();
-        let error = stack.run(REDRIVE_TRIAL, 1).await;
+        let error = stack.scripted(REDRIVE_TRIAL, 1).await.text();
         assert_has(&error, "got no reply");
         assert_eq!(stack.lambda.requests(), ["check", "batch"]);
         (began.elapsed(), error.contains("may still be running; waiting"))
@@ -124,9 +124,9 @@ async fn hint_of_parked_keys_works_as_printed_with_one_call_at_a_time() {
     stack.tick().await;
 
     stack.set_fault(ALL_KEYS, Fault::SleepsMs(200));
-    let status = stack.run("status", 0).await;
+    let status = stack.scripted("status", 0).await.text();
     assert!(!status.contains("PROGRAM"), "{status}");
-    let printed = stack.run(&suggested(&status, "--unpark"), 0).await;
+    let printed = stack.scripted(&suggested(&status, "--unpark"), 0).await.text();
     assert_has(&printed, "Released 8 parked keys");
     assert_eq!(stack.stored().await, keys.map(|key| format!("{key}=1 (1)")).join(", "));
     assert_eq!(stack.lambda.most_running(), 1);

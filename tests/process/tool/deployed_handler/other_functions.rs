@@ -35,23 +35,23 @@ async fn redrive_fails_and_keeps_its_batches() {
 
         stack.lambda.deploy(code);
         let reads = stack.world.kinesis_proxy.count("GetRecords");
-        let error = stack.run("redrive --edit --apply --unpark", 2).await;
+        let error = stack.scripted("redrive --edit --apply --unpark", 2).await.text();
         assert_has(&error, reason);
         assert_has(&error, "help: deploy a reader that is built with this release");
         assert_eq!(stack.lambda.requests(), ["check"]);
-        assert!(!stack.folder().join("editor-opened").exists(), "{error}");
+        assert!(!stack.path("editor-opened").exists(), "{error}");
         assert!(!stack.world.dynamo.row(TABLE, STREAM).await.unwrap().contains_key("paused"));
 
         // If Lambda refuses the check, the first batch shows the same. No record is blamed, or set aside.
-        let throttle = stack.lambda.proxy.rule(throttled_check());
-        let error = stack.run("redrive --apply --keep-going", 1).await;
+        let throttle = stack.proxy().rule(throttled_check());
+        let error = stack.scripted("redrive --apply --keep-going", 1).await.text();
         assert_has(&error, reason);
         assert!(throttle.hits() == 1 && !error.contains("--edit"), "{error}");
         assert_eq!(objects().await, stored);
         assert_eq!(stack.world.kinesis_proxy.count("GetRecords"), reads, "a run has started");
 
         stack.lambda.deploy(Code::RustReader);
-        stack.run("redrive --apply --unpark", 0).await;
+        stack.scripted("redrive --apply --unpark", 0).await;
         assert_eq!(stack.ledger(), "a=1\n");
         assert!(objects().await.is_empty());
     };
@@ -69,18 +69,18 @@ async fn reader_that_cannot_start_fails_the_check_without_an_alarm() {
     stack.give_up_in_trial().await;
 
     stack.set_fault(START, Fault::Fails);
-    let error = stack.run(REDRIVE_TRIAL, 1).await;
+    let error = stack.scripted(REDRIVE_TRIAL, 1).await.text();
     assert_has(&error, "cannot start: ");
     assert_has(&error, "cannot connect to the database");
     stack.clear_fault(START);
 
     // The tool does not need this setting, so only the reader finds it invalid.
     stack.lambda.set("LEASEHOLD_MAX_SHARDS", "many");
-    assert_has(&stack.run(REDRIVE_TRIAL, 1).await, "LEASEHOLD_MAX_SHARDS");
+    assert_has(&stack.scripted(REDRIVE_TRIAL, 1).await.text(), "LEASEHOLD_MAX_SHARDS");
     assert_eq!(stack.lambda.requests(), ["check", "check"]);
 
     stack.lambda.set("LEASEHOLD_MAX_SHARDS", 1);
-    stack.run(REDRIVE_TRIAL, 0).await;
+    stack.scripted(REDRIVE_TRIAL, 0).await;
     assert_eq!(stack.ledger(), "a=1\n");
     stack.lambda.assert_no_call_failed();
 }
@@ -91,8 +91,11 @@ async fn dry_run_and_other_handlers_do_not_invoke_the_reader() {
     stack.write("a", 1).await;
     stack.give_up_in_trial().await;
 
-    stack.run("redrive --from trial.jsonl", 0).await;
-    stack.run(&format!("{REDRIVE_TRIAL} --handler jsonl:copy.jsonl"), 0).await;
-    assert_has(&stack.run(&format!("{REDRIVE_TRIAL} -- cat"), 0).await, "sequenceNumber");
+    stack.scripted("redrive --from trial.jsonl", 0).await;
+    stack.scripted(&format!("{REDRIVE_TRIAL} --handler jsonl:copy.jsonl"), 0).await;
+    assert_has(
+        &stack.scripted(&format!("{REDRIVE_TRIAL} -- cat"), 0).await.text(),
+        "sequenceNumber",
+    );
     assert_eq!(stack.lambda.requests(), [""; 0]);
 }

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use aws_sdk_dynamodb::types::{AttributeValue, TransactWriteItem, Update};
 use leasehold::{Batch, Error, HandlerError, Record, Writes, each_with};
 use leasehold_testkit::function::{Builder, Function};
-use leasehold_testkit::wait;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::assert_has;
 use super::stack::Stack;
 use crate::processes::millis;
+use crate::tool::fixture::scripted;
 
 /// The variable that names the handler's folder. Only the function has it, and not the operator's shell.
 pub(super) const FOLDER: &str = "HANDLERS_FOLDER";
@@ -178,11 +178,9 @@ fn redrive_uses_the_functions_variables_and_alias() {
         let elsewhere = tempfile::tempdir().unwrap();
 
         let line = "--function reader:live redrive --from skipped.jsonl --apply";
-        let mut command = stack.tool.command(line);
-        command.current_dir(stack.folder()).env(FOLDER, elsewhere.path());
-        let output = wait::output(command).await;
-        let printed = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{printed}");
+        let mut command = stack.command(line);
+        command.env(FOLDER, elsewhere.path());
+        let printed = scripted(command, 0).await.stderr;
         assert_has(&printed, "to the handler in arn:aws:lambda:");
 
         assert_eq!(stack.ledger(), "a=1\n");

@@ -1,20 +1,19 @@
 //! A redrive to the reader asks where the records could be lost or doubled (§risks-need-consent).
 
-use leasehold_testkit::terminal::{agree, decline};
-
 use super::assert_has;
 use super::stack::{REDRIVE_SKIPPED, Stack};
 use crate::processes::{STREAM, TABLE};
+use crate::tool::fixture::scripted;
 
 /// Asserts that the command gives this `warning` and one question, and that only a yes passes the value 1 of `a`.
 async fn assert_asks(stack: &Stack, line: &str, warning: &str) {
-    assert_has(&stack.run(line, 5).await, warning);
-    let declined = stack.type_in(line, decline, 5).await;
-    assert_eq!(declined.questions(), ["Redrive anyway?"]);
+    assert_has(&stack.scripted(line, 5).await.text(), warning);
+    let declined = stack.declining(line, 5).await;
+    assert_eq!(declined.questions, ["Redrive anyway?"]);
     assert_eq!(stack.ledger(), "");
 
-    let accepted = stack.type_in(line, agree, 0).await;
-    assert_eq!(accepted.questions(), ["Redrive anyway?"]);
+    let accepted = stack.agreeing(line, 0).await;
+    assert_eq!(accepted.questions, ["Redrive anyway?"]);
     assert_eq!(stack.ledger(), "a=1\n");
 }
 
@@ -41,9 +40,9 @@ async fn file_of_another_lease_table_asks() {
     let stack = Stack::start().await;
     stack.block_and_pause("a").await;
     // Without --function, the file names no function, like those that a Rust reader gives up.
-    let file = stack.folder().join("skipped.jsonl");
+    let file = stack.path("skipped.jsonl");
     let skip = format!("--stream {STREAM} --table {TABLE} skip 0 --output {}", file.display());
-    stack.tool.ok(&skip).await;
+    scripted(stack.tool.command(&skip), 0).await;
 
     stack.world.dynamo.create_lease_table("other-leases").await;
     stack.lambda.set("LEASEHOLD_TABLE", "other-leases");

@@ -1,7 +1,6 @@
 //! How the handler's errors and progress reach the tool.
 
 use futures_util::future::join_all;
-use leasehold_testkit::terminal::agree;
 
 use super::program::Fault;
 use super::stack::{REDRIVE_TRIAL, Stack};
@@ -22,13 +21,13 @@ async fn error_or_panic_is_a_successful_invocation_that_keeps_earlier_progress()
     let fail = async |(fault, has_transactions, message): (Fault, bool, &str)| {
         let stack = with_three_records(has_transactions).await;
         stack.set_fault("b", fault);
-        let error = stack.run(REDRIVE_TRIAL, 1).await;
+        let error = stack.scripted(REDRIVE_TRIAL, 1).await.text();
         assert_has(&error, message);
         assert_eq!(stack.stored().await, "a=1 (1)");
 
         stack.clear_fault("b");
         let (_, advice) = error.split_once("if the handler is wrong").expect(&error);
-        stack.type_in(&suggested(advice, "redrive"), agree, 0).await;
+        stack.agreeing(&suggested(advice, "redrive"), 0).await;
         assert_eq!(stack.stored().await, "a=1 (1), b=1 (1), c=1 (1)");
         stack.lambda.assert_no_call_failed();
         assert_eq!(stack.lambda.exits(), 0);
@@ -46,9 +45,9 @@ async fn error_or_panic_is_a_successful_invocation_that_keeps_earlier_progress()
 async fn invalid_record_is_set_aside_with_its_error() {
     let stack = with_three_records(false).await;
     stack.set_fault("b", Fault::Rejects);
-    stack.run(&format!("{REDRIVE_TRIAL} --keep-going --kept rest.jsonl"), 1).await;
+    stack.scripted(&format!("{REDRIVE_TRIAL} --keep-going --kept rest.jsonl"), 1).await;
     assert_eq!(stack.ledger(), "a=1\nc=1\n");
-    let rest = std::fs::read_to_string(stack.folder().join("rest.jsonl")).unwrap();
+    let rest = std::fs::read_to_string(stack.path("rest.jsonl")).unwrap();
     assert_has(&rest, "LeaseholdInvalid: an unknown product");
 }
 
@@ -58,7 +57,7 @@ async fn throttle_and_outage_are_retried() {
     for fault in [Fault::IsUnavailableOnce, Fault::IsThrottledOnce] {
         let stack = with_three_records(false).await;
         stack.set_fault("a", fault);
-        stack.run(REDRIVE_TRIAL, 0).await;
+        stack.scripted(REDRIVE_TRIAL, 0).await;
         assert_eq!(stack.ledger(), "a=1\nb=1\nc=1\n");
         assert_eq!(stack.lambda.requests(), ["check", "batch", "batch"]);
     }
@@ -73,7 +72,7 @@ async fn handler_gets_the_user_records_of_an_aggregate() {
         }
         stack.write_aggregate(&["a", "b", "c"]).await;
         stack.give_up_in_trial().await;
-        stack.run(REDRIVE_TRIAL, 0).await;
+        stack.scripted(REDRIVE_TRIAL, 0).await;
         assert_eq!(stack.stored().await, "a=1 (1), b=1 (1), c=1 (1)");
 
         // The tool unpacks aggregates if the stream's row says that runs do. Otherwise the reader does.

@@ -1,7 +1,6 @@
 //! The runbook's commands, word for word, on a stack with a Rust handler.
 
 use futures_util::future::join_all;
-use leasehold_testkit::terminal::agree;
 
 use super::program::{ALL_KEYS, Fault};
 use super::stack::Stack;
@@ -10,7 +9,7 @@ use crate::moto_destinations::{bucket, queue};
 use crate::tool::procedures::page::Section;
 
 async fn assert_healthy(stack: &Stack) {
-    let status = stack.run("status", 0).await;
+    let status = stack.scripted("status", 0).await.text();
     for problem in ["A REDRIVE", "PARKED", "PAUSED", "BLOCKED"] {
         assert!(!status.contains(problem), "{status}");
     }
@@ -28,7 +27,7 @@ async fn repair_poison_record(has_transactions: bool) {
 
     let mut printed = String::new();
     for command in Section::of("operations", "A poison record blocks a shard").commands() {
-        printed += &stack.type_in(&command, agree, 0).await.stdout;
+        printed += &stack.agreeing(&command, 0).await.stdout;
     }
     assert_has(&printed, "BLOCKED");
     assert_eq!(stack.stored().await, "a=2 (2)");
@@ -67,11 +66,11 @@ async fn repair_outage(destination: String, has_transactions: bool, option: &str
     suffer_outage(&stack).await;
     assert_eq!(stack.stored().await, "a=2 (1)");
 
-    stack.type_in(&outage_step(1), agree, 0).await;
-    let refusal = stack.type_in(&outage_step(3), agree, 5).await.screen;
+    stack.agreeing(&outage_step(1), 0).await;
+    let refusal = stack.agreeing(&outage_step(3), 5).await.stderr;
     assert_eq!(stack.stored().await, "a=2 (1)");
-    stack.type_in(&suggested(&refusal, option), agree, 0).await;
-    stack.type_in(&outage_step(4), agree, 0).await;
+    stack.agreeing(&suggested(&refusal, option), 0).await;
+    stack.agreeing(&outage_step(4), 0).await;
 
     stack.tick().await;
     assert_healthy(&stack).await;
@@ -103,11 +102,11 @@ async fn outage_with_parked_keys_is_repaired_as_printed() {
         let stack = stack.giving_up_to(&bucket.arn);
         stack.lambda.set("LEASEHOLD_PARK_FAILING_KEYS", true);
         suffer_outage(&stack).await;
-        assert_has(&stack.run("status", 0).await, "PARKED");
+        assert_has(&stack.scripted("status", 0).await.text(), "PARKED");
 
-        stack.type_in(&outage_step(1), agree, 0).await;
-        stack.type_in(&format!("{} --unpark", outage_step(3)), agree, 0).await;
-        stack.type_in(&outage_step(4), agree, 0).await;
+        stack.agreeing(&outage_step(1), 0).await;
+        stack.agreeing(&format!("{} --unpark", outage_step(3)), 0).await;
+        stack.agreeing(&outage_step(4), 0).await;
 
         stack.write("b", 2).await;
         stack.tick().await;
@@ -123,10 +122,10 @@ async fn hint_of_skip_works_as_printed_and_only_once() {
     let printed = stack.skip_into_file("a").await;
     assert!(!printed.contains("--runtime") && !printed.contains("PROGRAM"), "{printed}");
     let redrive = suggested(&printed, "redrive");
-    stack.run(&redrive, 0).await;
+    stack.scripted(&redrive, 0).await;
     assert_eq!(stack.ledger(), "a=1\n");
 
     // The first redrive has marked the record.
-    stack.run(&redrive, 5).await;
+    stack.scripted(&redrive, 5).await;
     assert_eq!(stack.ledger(), "a=1\n");
 }

@@ -1,25 +1,22 @@
 //! A stream, a deployed Rust reader, and an operator who has only credentials and the tool.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::process::Command;
 
 use leasehold::Aggregate;
-use leasehold_testkit::World;
 use leasehold_testkit::function::Function;
 use leasehold_testkit::moto::{ACCOUNT, Moto};
+use leasehold_testkit::proxy::FaultProxy;
 use leasehold_testkit::runtime::Invocation;
-use leasehold_testkit::terminal::{self, Typed};
-use leasehold_testkit::wait::{self, until};
+use leasehold_testkit::wait::until;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use super::lambda::Lambda;
 use super::program::{DATA, FOLDER, Fault, LEDGER, fault_file};
 use crate::processes::{
-    LONG_MARGIN, STREAM, TABLE, final_output, number, secs, set_page_size, text, world,
+    LONG_MARGIN, STREAM, TABLE, final_output, number, secs, set_page_size, text,
 };
-use crate::tool::{BUCKET_OWNER, SHARD, Tool};
+use crate::tool::fixture::{Fixture, wraps_fixture};
+use crate::tool::{BUCKET_OWNER, SHARD};
 
 /// Redrives the file of [`Stack::give_up_in_trial`].
 pub(super) const REDRIVE_TRIAL: &str = "redrive --from trial.jsonl --apply --yes";
@@ -28,13 +25,13 @@ pub(super) const REDRIVE_TRIAL: &str = "redrive --from trial.jsonl --apply --yes
 pub(super) const REDRIVE_SKIPPED: &str = "redrive --from skipped.jsonl --apply";
 
 pub(super) struct Stack {
-    pub(super) world: World,
+    fixture: Fixture,
+    /// Has the reader's variables. The fixture has only the operator's.
     pub(super) lambda: Lambda,
-    pub(super) tool: Tool,
-    /// Holds the operator's files and the handler's.
-    folder: TempDir,
     has_transactions: bool,
 }
+
+wraps_fixture!(Stack);
 
 impl Stack {
     /// One shard, and a reader with the default settings.
@@ -43,22 +40,26 @@ impl Stack {
     }
 
     pub(super) async fn with_shards(shards: usize) -> Self {
-        let world = world(shards).await;
-        set_page_size(&world, 1_000);
-        let folder = tempfile::tempdir().unwrap();
-        let mut variables = world.env(STREAM, TABLE);
-        variables.push(("AWS_ENDPOINT_URL_DYNAMODB_STREAMS".to_owned(), world.dynamo.url()));
+        let mut fixture = Fixture::start(shards).await;
+        set_page_size(&fixture.world, 1_000);
+        let streams = ("AWS_ENDPOINT_URL_DYNAMODB_STREAMS".to_owned(), fixture.world.dynamo.url());
+        fixture.set(&streams.0, &streams.1);
 
-        let lambda = Lambda::start(variables.clone()).await;
-        lambda.set(FOLDER, folder.path().display());
+        let variables = fixture.world.env(STREAM, TABLE).into_iter().chain([streams]);
+        let lambda = Lambda::start(variables).await;
+        lambda.set(FOLDER, fixture.folder().display());
         lambda.set("LEASEHOLD_START_AT", "trim_horizon");
         lambda.set(LONG_MARGIN.0, LONG_MARGIN.1);
 
-        variables.retain(|(name, _)| !name.starts_with("LEASEHOLD_"));
-        let tool = Tool(variables)
-            .with("AWS_ENDPOINT_URL_LAMBDA", lambda.proxy.url())
-            .with("TMPDIR", folder.path().display());
-        Self { world, lambda, tool, folder, has_transactions: false }
+        fixture.unset("LEASEHOLD_STREAMS");
+        fixture.unset("LEASEHOLD_TABLE");
+        fixture.deploy_at(&lambda.url).await;
+        Self { fixture, lambda, has_transactions: false }
+    }
+
+    /// In front of [`Self::lambda`], for the tool.
+    pub(super) fn proxy(&self) -> &FaultProxy {
+        &self.fixture.lambda
     }
 
     pub(super) async fn with_transactions(mut self, are_on: bool) -> Self {
@@ -79,18 +80,14 @@ impl Stack {
         if destination.contains(":s3:") {
             self.lambda.set(BUCKET_OWNER, ACCOUNT);
         }
-        self.tool = self.tool.with("AWS_ENDPOINT_URL", moto);
+        self.set("AWS_ENDPOINT_URL", moto);
         self
     }
 
     /// Makes `redrive --edit` use this command.
     pub(super) fn with_editor(mut self, editor: &str) -> Self {
-        self.tool = self.tool.with("VISUAL", editor);
+        self.set("VISUAL", editor);
         self
-    }
-
-    pub(super) fn folder(&self) -> &Path {
-        self.folder.path()
     }
 
     pub(super) fn set_fault(&self, key: &str, fault: Fault) {
@@ -103,8 +100,7 @@ impl Stack {
 
     pub(super) async fn write(&self, key: &str, value: impl Into<Value>) {
         let change = json!({ "key": key, "value": value.into() }).to_string();
-        let request = self.world.kinesis.client().put_record().stream_name(STREAM);
-        request.partition_key(key).data(change.into_bytes().into()).send().await.unwrap();
+        self.put_record(key, change).await;
     }
 
     /// Writes the value 1 of each key, as one KPL aggregate.
@@ -138,7 +134,7 @@ impl Stack {
         self.write(key, 1).await;
         self.set_fault(key, Fault::Fails);
         let reader = self.run_until_blocked().await;
-        self.run("pause --wait", 0).await;
+        self.scripted("pause --wait", 0).await;
         final_output(&reader).await;
         self.clear_fault(key);
     }
@@ -146,36 +142,14 @@ impl Stack {
     /// Like [`Self::block_and_pause`], and then skips the record into `skipped.jsonl`. Returns what `skip` has printed.
     pub(super) async fn skip_into_file(&self, key: &str) -> String {
         self.block_and_pause(key).await;
-        self.run("skip 0 --output skipped.jsonl", 0).await
+        self.scripted("skip 0 --output skipped.jsonl", 0).await.text()
     }
 
     /// Saves all of the stream's records in `trial.jsonl`, as one batch. That is quicker than to block a shard.
     pub(super) async fn give_up_in_trial(&self) {
         let trial =
             "run --in-memory --no-follow --yes --retries 0 --on-failure trial.jsonl -- false";
-        self.run(trial, 0).await;
-    }
-
-    /// The tool with `--function reader`, and these arguments.
-    pub(super) fn command(&self, line: &str) -> Command {
-        let mut command = self.tool.command(&format!("--function reader {line}"));
-        command.current_dir(self.folder());
-        command
-    }
-
-    /// Runs a command without a terminal, asserts that it exits with `code`, and returns all that it has printed.
-    pub(super) async fn run(&self, line: &str, code: i32) -> String {
-        let output = wait::output(self.command(line)).await;
-        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert_eq!(output.status.code(), Some(code), "{line}: {printed}");
-        printed
-    }
-
-    /// Types a command into a terminal, where `agrees` answers its questions, and asserts that it exits with `code`.
-    pub(super) async fn type_in(&self, line: &str, agrees: fn(&str) -> bool, code: i32) -> Typed {
-        let typed = terminal::run(self.command(line), agrees).await;
-        assert_eq!(typed.code, Some(code), "{line}: {typed:#?}");
-        typed
+        self.scripted(trial, 0).await;
     }
 
     /// What the handler has written without transactions: a line such as `a=1` for each change.
