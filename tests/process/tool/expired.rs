@@ -5,6 +5,7 @@ use leasehold::time::Timestamp;
 use leasehold_testkit::proxy::Rule;
 use serde_json::json;
 
+use super::fixture::{Finished, Fixture, wraps_fixture};
 use super::*;
 use crate::processes::now_ms;
 
@@ -19,21 +20,23 @@ fn hours_ago(hours: i64) -> i64 {
 
 /// A stream of one shard. All durations are in hours.
 struct Stream {
-    world: World,
-    tool: Tool,
+    fixture: Fixture,
     created_at: i64,
 }
 
+wraps_fixture!(Stream);
+
 impl Stream {
     async fn start(age: i64, retention: i64) -> Self {
-        let world = world(1).await;
+        let fixture = Fixture::start(1).await;
         let created_at = hours_ago(age);
-        world.kinesis_proxy.rule(Rule::on("DescribeStreamSummary").change_reply(move |reply| {
+        let describe = move |reply: &mut Value| {
             let summary = &mut reply["StreamDescriptionSummary"];
             summary["StreamCreationTimestamp"] = json!(created_at / 1_000);
             summary["RetentionPeriodHours"] = json!(retention);
-        }));
-        Self { tool: Tool::of(&world), world, created_at }
+        };
+        fixture.world.kinesis_proxy.rule(Rule::on("DescribeStreamSummary").change_reply(describe));
+        Self { fixture, created_at }
     }
 
     /// Writes the stream's row as a run would that saw these values.
@@ -46,8 +49,8 @@ impl Stream {
 
     /// Whether a reset warns of expired records. That must be its last warning, and refuse nothing.
     async fn warns(&self, options: &str) -> bool {
-        let [plan, printed] =
-            self.tool.run(&format!("reset {options} --apply --yes --json"), 0).await;
+        let Finished { stdout: plan, stderr: printed, .. } =
+            self.scripted(&format!("reset {options} --apply --yes --json"), 0).await;
         let plan: Value = serde_json::from_str(&plan).unwrap();
         assert_eq!(plan["applied"], true);
 
@@ -62,14 +65,14 @@ impl Stream {
 async fn restore_of_old_positions_warns_last_of_expired_records() {
     let mut stream = Stream::start(YEAR, DAY).await;
     // Both settings add warnings, which advise restoring or deleting data.
-    stream.tool = (stream.tool.with("LEASEHOLD_TRANSACTION_TABLES", "totals"))
-        .with("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", 60);
+    stream.set("LEASEHOLD_TRANSACTION_TABLES", "totals");
+    stream.set("LEASEHOLD_TUMBLING_WINDOW_IN_SECONDS", 60);
     let all = put(&stream.world, 2).await;
     let catch_up = format!("reset --shard 0 --after {} --apply --yes", all[1]);
     let file = tempfile::NamedTempFile::new().unwrap();
     for (age, warns) in [(72, true), (20, false)] {
-        stream.tool.ok(&catch_up).await;
-        let mut saved: Value = serde_json::from_str(&stream.tool.ok("positions").await).unwrap();
+        stream.scripted(&catch_up, 0).await;
+        let mut saved: Value = stream.scripted("positions", 0).await.json();
         saved["saved_at"] = json!(hours_ago(age));
         saved["shards"][SHARD]["checkpoint"] = json!(all[0]);
         saved["shards"][SHARD]["checkpoint_at"] = json!(hours_ago(age));
@@ -110,10 +113,10 @@ async fn late_move_to_a_recreated_stream_warns_of_its_first_records() {
 
 #[tokio::test]
 async fn reset_to_an_expired_time_offers_no_other_start() {
-    let Stream { tool, world, .. } = &Stream::start(YEAR, DAY).await;
-    handled(world).await;
-    tool.ok("pause").await;
-    let [_, error] = tool.run("reset --to 3d", 2).await;
+    let stream = Stream::start(YEAR, DAY).await;
+    handled(&stream.world).await;
+    stream.scripted("pause", 0).await;
+    let error = stream.scripted("reset --to 3d", 2).await.stderr;
     assert!(error.contains("any records in between have expired"), "{error}");
     assert!(!error.contains("trim_horizon") && !error.contains("later time"), "{error}");
     assert!(error.contains("stays PAUSED"), "{error}");
@@ -121,10 +124,10 @@ async fn reset_to_an_expired_time_offers_no_other_start() {
 
 #[tokio::test]
 async fn import_offers_the_horizon_for_an_expired_start() {
-    let Stream { tool, world, .. } = &Stream::start(YEAR, DAY).await;
-    world.dynamo.create_table("kcl", "leaseKey", None).await;
+    let stream = Stream::start(YEAR, DAY).await;
+    stream.world.dynamo.create_table("kcl", "leaseKey", None).await;
     let start = Timestamp::from_millis(hours_ago(WEEK));
-    tool.fails(&format!("import --from kcl --start-at {start}"), 2, "trim_horizon").await;
+    stream.tool.fails(&format!("import --from kcl --start-at {start}"), 2, "trim_horizon").await;
 }
 
 #[tokio::test]
@@ -140,7 +143,8 @@ async fn tail_notes_a_start_outside_the_stream() {
         (&old, "trim_horizon", None),
         (&young, "3d", None),
     ] {
-        let [out, notes] = stream.tool.run(&format!("tail --since {since} --no-follow"), 0).await;
+        let Finished { stdout: out, stderr: notes, .. } =
+            stream.scripted(&format!("tail --since {since} --no-follow"), 0).await;
         assert_eq!(out, "");
         match note {
             Some(note) => assert!(notes.contains(note), "{since}: {notes}"),

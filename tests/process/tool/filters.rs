@@ -2,8 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::target::Reply;
 
+use super::fixture::{ANY_CODE, Fixture, scripted, wraps_fixture};
 use super::*;
 use crate::processes::put;
 
@@ -13,35 +14,34 @@ const NAN: &str = r#"{"n":1,"x":NaN}"#;
 
 /// A stream with one record that no pattern on `data` can read, and a file for its failure.
 struct Site {
-    world: World,
-    tool: Tool,
-    directory: tempfile::TempDir,
+    fixture: Fixture,
     delivered: Arc<Mutex<Vec<String>>>,
-    _target: Target,
 }
+
+wraps_fixture!(Site);
 
 impl Site {
     async fn start() -> Self {
-        let world = world(1).await;
-        put(&world, NAN.as_bytes()).await;
         let delivered = Arc::new(Mutex::new(Vec::new()));
         let noted = delivered.clone();
-        let target = Target::start(move |event: Value| {
+        let handler = move |event: Value| {
             let event: leasehold::aws_lambda_events::kinesis::KinesisEvent =
                 serde_json::from_value(event).unwrap();
             let payloads =
                 event.records.into_iter().map(|it| String::from_utf8(it.kinesis.data.0).unwrap());
             noted.lock().unwrap().extend(payloads);
             Reply::ok(Value::Null)
-        })
-        .await;
-        let tool = Tool::of(&world).with("AWS_ENDPOINT_URL_LAMBDA", target.url());
-        let directory = tempfile::tempdir().unwrap();
-        Self { world, tool, directory, delivered, _target: target }
+        };
+        let mut fixture = Fixture::with_handler(1, handler).await;
+        // Each command names its own handler and start.
+        fixture.unset("LEASEHOLD_HANDLER");
+        fixture.unset("LEASEHOLD_START_AT");
+        put(&fixture.world, NAN.as_bytes()).await;
+        Self { fixture, delivered }
     }
 
     fn file(&self) -> String {
-        self.directory.path().join("failed.jsonl").display().to_string()
+        self.path("failed.jsonl").display().to_string()
     }
 
     fn filtering(&self, pattern: &str) -> Tool {
@@ -55,16 +55,16 @@ impl Site {
         self.filtering(pattern).ok(&run).await;
     }
 
-    /// The exit code and the messages of a redrive, which writes its files to the site's directory.
+    /// The exit code and the messages of a redrive, which writes its files to the site's folder.
     async fn redrive(&self, tool: &Tool, options: &str) -> (i32, String) {
         let line = format!(
             "redrive --from {} --handler lambda:totals --apply --yes --out-of-order {options}",
             self.file()
         );
         let mut command = tool.command(line.trim());
-        command.current_dir(self.directory.path());
-        let output = wait::output(command).await;
-        (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+        command.current_dir(self.folder());
+        let finished = scripted(command, ANY_CODE).await;
+        (finished.code.unwrap(), finished.stderr)
     }
 
     fn delivered(&self) -> Vec<String> {
@@ -76,25 +76,25 @@ impl Site {
 #[tokio::test]
 async fn skip_that_ends_on_an_excluded_record_is_redriven_without_a_stop() {
     let mut site = Site::start().await;
-    site.tool.ok("run --since 1h --no-follow -- true").await;
+    site.scripted("run --since 1h --no-follow -- true", 0).await;
     for payload in [r#"{"n":1}"#, r#"{"n":2}"#, r#"{"n":1,"last":true}"#] {
         put(&site.world, payload.as_bytes()).await;
     }
-    site.tool = site.filtering(ON_DATA);
-    let mut run = tokio::process::Command::from(site.tool.command("run -- false"));
+    site.set(FILTER, ON_DATA);
+    let mut run = tokio::process::Command::from(site.command("run -- false"));
     run.env("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "false");
     let mut run =
         run.stderr(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let is_blocked = async || {
         tokio::time::sleep(STATUS_PAUSE).await;
-        site.tool.ok("status").await.contains("BLOCKED")
+        site.scripted("status", 0).await.stdout.contains("BLOCKED")
     };
     wait::until("a blocked shard", is_blocked).await;
     assert!(child::kill("TERM", run.id().unwrap()));
     within("the end of the run", run.wait()).await.unwrap();
 
-    let [_, notices] =
-        site.tool.run(&format!("skip 0 --records 2 --output {}", site.file()), 0).await;
+    let notices =
+        site.scripted(&format!("skip 0 --records 2 --output {}", site.file()), 0).await.stderr;
     assert!(notices.contains("the first of 3 blocking records"), "{notices}");
     let parking = site.tool.clone().with("LEASEHOLD_PARK_FAILING_KEYS", true);
     let parking = parking.with("LEASEHOLD_ON_FAILURE", "arn:aws:sqs:us-east-1:123456789012:failed");
@@ -114,7 +114,7 @@ async fn skipped_record_is_redriven_only_once_the_filter_is_gone() {
         run.stderr(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let is_blocked = async || {
         tokio::time::sleep(STATUS_PAUSE).await;
-        site.tool.ok("status").await.contains("BLOCKED")
+        site.scripted("status", 0).await.stdout.contains("BLOCKED")
     };
     wait::until("a blocked shard", is_blocked).await;
     assert!(child::kill("TERM", run.id().unwrap()));
@@ -179,11 +179,10 @@ async fn redrive_keeps_the_record_if_a_rust_handler_may_filter_in_its_code() {
         site.file()
     );
     let mut command = tool.command(&line);
-    command.current_dir(site.directory.path());
-    let output = wait::output(command).await;
-    let messages = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && messages.contains("set LEASEHOLD_FILTER"), "{messages}");
-    assert!(!String::from_utf8(output.stdout).unwrap().contains("sequenceNumber"));
+    command.current_dir(site.folder());
+    let output = scripted(command, ANY_CODE).await;
+    assert!(output.code != Some(0) && output.stderr.contains("set LEASEHOLD_FILTER"), "{output}");
+    assert!(!output.stdout.contains("sequenceNumber"));
 }
 
 #[tokio::test]

@@ -5,23 +5,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use leasehold::Aggregate;
-use leasehold_testkit::function::Function;
-use leasehold_testkit::moto::Moto;
-use leasehold_testkit::target::{Reply, Target};
+use leasehold_testkit::target::Reply;
 
 use super::*;
 use crate::moto_destinations::bucket;
-use crate::processes::{LONG_MARGIN, binary};
+use crate::tool::fixture::{Fixture, wraps_fixture};
 
 const UNPARK: &str = "redrive --apply --unpark";
 
 /// A reader that parks keys. Its handler keeps each key's last value, and unpacks aggregates by itself.
 struct Site {
-    world: World,
-    tool: Tool,
+    fixture: Fixture,
     values: Arc<Mutex<BTreeMap<u8, u8>>>,
-    _target: Target,
 }
+
+wraps_fixture!(Site);
 
 impl Site {
     /// An aggregate with the value 1 for six keys is parked, and the handler is fixed.
@@ -30,7 +28,7 @@ impl Site {
         let is_fixed = Arc::new(AtomicBool::new(false));
         let noted = values.clone();
         let works = is_fixed.clone();
-        let target = Target::start(move |event: Value| {
+        let handler = move |event: Value| {
             if !works.load(Ordering::SeqCst) {
                 return Reply::function_error("ValueError", "broken");
             }
@@ -42,20 +40,13 @@ impl Site {
                 }
             }
             Reply::ok(Value::Null)
-        })
-        .await;
+        };
 
-        let world = world(1).await;
-        let tool = Tool::of(&world)
-            .with("AWS_ENDPOINT_URL_LAMBDA", target.url())
-            .with("AWS_ENDPOINT_URL_S3", Moto::shared().url())
-            .with("LEASEHOLD_HANDLER", "lambda:handler")
-            .with("LEASEHOLD_START_AT", "trim_horizon")
-            .with("LEASEHOLD_ON_FAILURE", bucket(bucket_name).await.arn)
-            .with(BUCKET_OWNER, ACCOUNT)
-            .with("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0)
-            .with("LEASEHOLD_PARK_FAILING_KEYS", true);
-        let mut site = Self { world, tool, values, _target: target };
+        let mut fixture = Fixture::with_handler(1, handler).await;
+        fixture.set_destination(&bucket(bucket_name).await.arn);
+        fixture.set("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0);
+        fixture.set("LEASEHOLD_PARK_FAILING_KEYS", true);
+        let mut site = Self { fixture, values };
         site.deaggregate(deaggregates);
         site.write_and_run(1).await;
         is_fixed.store(true, Ordering::SeqCst);
@@ -63,20 +54,13 @@ impl Site {
     }
 
     fn deaggregate(&mut self, is_on: bool) {
-        self.tool = self.tool.clone().with("LEASEHOLD_DEAGGREGATE", is_on);
+        self.set("LEASEHOLD_DEAGGREGATE", is_on);
     }
 
     async fn write_and_run(&self, value: u8) {
         let add = |all: Aggregate, key| all.user(&format!("k{key}"), format!("k{key}:={value}"));
         crate::processes::put(&self.world, &(0..6).fold(Aggregate::default(), add).seal()).await;
-        self.run().await;
-    }
-
-    async fn run(&self) {
-        let function = Function::builder(binary())
-            .envs(self.tool.0.clone())
-            .envs([("LEASEHOLD_STOP_WHEN_CAUGHT_UP", "true"), LONG_MARGIN]);
-        function.spawn().await.invoke(Invocation::default()).await.unwrap();
+        self.tick().await;
     }
 
     fn values(&self) -> Vec<u8> {
@@ -90,10 +74,10 @@ async fn change_before_the_repair(deaggregates: bool) {
     site.deaggregate(deaggregates);
     site.write_and_run(2).await;
 
-    let [_, error] = site.tool.run(UNPARK, 5).await;
+    let error = site.scripted(UNPARK, 5).await.stderr;
     assert!(error.contains("run `leasehold pause --wait`, and repeat this command"), "{error}");
-    site.tool.ok("pause --wait").await;
-    let [_, error] = site.tool.run(UNPARK, 5).await;
+    site.scripted("pause --wait", 0).await;
+    let error = site.scripted(UNPARK, 5).await.stderr;
     assert!(error.contains("has gone past") && error.contains(r#"follow "Replay""#), "{error}");
     assert_eq!(site.values(), [2; 6]);
 
@@ -101,9 +85,9 @@ async fn change_before_the_repair(deaggregates: bool) {
     for line in
         [&format!("{UNPARK} --out-of-order"), "reset --to trim_horizon --apply --yes", "resume"]
     {
-        site.tool.ok(line).await;
+        site.scripted(line, 0).await;
     }
-    site.run().await;
+    site.tick().await;
     assert_eq!(site.values(), [2; 6]);
 }
 
@@ -120,12 +104,12 @@ async fn change_after_the_repair(deaggregates: bool) {
     let mut site =
         Site::with_parked_keys(&format!("repaired-for-{deaggregates}"), !deaggregates).await;
     site.write_and_run(2).await;
-    site.tool.ok("pause --wait").await;
-    site.tool.ok(UNPARK).await;
+    site.scripted("pause --wait", 0).await;
+    site.scripted(UNPARK, 0).await;
     assert_eq!(site.values(), [2; 6]);
 
     site.deaggregate(deaggregates);
-    site.tool.ok("resume").await;
+    site.scripted("resume", 0).await;
     site.write_and_run(3).await;
     assert_eq!(site.values(), [3; 6]);
 }
