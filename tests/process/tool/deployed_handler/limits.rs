@@ -42,7 +42,7 @@ async fn cut_off((fault, limit): (Fault, Limit)) {
     stack.lambda.assert_no_call_failed();
 
     // A higher TargetTimeoutMs would not help against the function's timeout.
-    let advises_setting = error.contains("deploy a higher TargetTimeoutMs");
+    let advises_setting = error.contains("set --wait TargetTimeoutMs=MS");
     assert_eq!(advises_setting, limit == Limit::TargetTimeout, "{error}");
     assert_eq!(error.contains("the reader's own timeout"), !advises_setting, "{error}");
 }

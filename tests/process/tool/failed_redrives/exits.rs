@@ -110,8 +110,8 @@ async fn first_note_of_inspect_finds_the_record() {
 
     let notes = inspect_once_blocked(&incident, "fails on 4 records").await.stderr;
     let first = notes.lines().next().unwrap();
-    assert!(first.contains("deploy with BisectBatchOnFunctionError=true"), "{notes}");
-    assert!(notes.contains("BatchSize=2 ") && !notes.contains("run out of time"), "{notes}");
+    assert!(first.contains("set --wait BisectBatchOnFunctionError=true`"), "{notes}");
+    assert!(notes.contains("BatchSize=2`") && !notes.contains("run out of time"), "{notes}");
 
     let incident = incident.with("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true");
     let Finished { stdout: records, stderr: notes, .. } =

@@ -93,6 +93,7 @@ async fn blocked_shard_catches_up_with_the_advised_batch_size() {
         assert!(notes.contains("a dependency hangs") && notes.contains("TargetTimeoutMs"));
 
         let size = notes.split(' ').find_map(|word| word.strip_prefix("BatchSize=")).unwrap();
+        let size = size.trim_end_matches('`');
         let incident = incident.with("LEASEHOLD_BATCH_SIZE", size);
         let reader = incident.reader_of_whole_batches().await;
         let _ticket = reader.runtime().queue(Invocation::default().within(secs(900)));
@@ -119,7 +120,7 @@ async fn bisected_part_does_not_set_the_advised_batch_size() {
         .with("LEASEHOLD_BATCH_SIZE", "128")
         .with("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", "true");
     let notes = incident.scripted(&format!("inspect {id}"), 0).await.stderr;
-    assert!(notes.contains("BatchSize=64 ") && notes.contains("restore BatchSize"), "{notes}");
+    assert!(notes.contains("BatchSize=64`") && notes.contains("restore BatchSize"), "{notes}");
 }
 
 #[tokio::test]

@@ -114,7 +114,7 @@ async fn guard_on_rows_that_the_reader_has_left(parks: bool) {
     let redrive =
         format!("--function reader --table {TABLE} redrive --from {EXPORT} --apply --yes");
     let error = stack.scripted(&format!("{redrive} -- tee delivered"), 5).await.text();
-    assert_has(&error, "does not go by the rows of these records");
+    assert_has(&error, "uses another lease table or namespace than these records");
     assert!(!stack.path("delivered").exists());
 
     stack.scripted(&format!("{redrive} --out-of-order -- tee delivered"), 0).await;
