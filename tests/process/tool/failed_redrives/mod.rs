@@ -46,7 +46,7 @@ use leasehold_testkit::target::Reply;
 use serde_json::json;
 
 use self::storage::{Storage, serve_storage};
-use super::fixture::{Finished, Fixture, Watch, wraps_fixture};
+use super::fixture::{Finished, Fixture, Watch, path_with_tool, wraps_fixture};
 use super::redrive::{failed, without_payload};
 use super::*;
 
@@ -125,6 +125,7 @@ impl Incident {
         fixture.set("AWS_ENDPOINT_URL", serve_storage(storage.clone()).await);
         fixture.set("LEASEHOLD_ON_FAILURE", "arn:aws:s3:::failed");
         fixture.set(BUCKET_OWNER, ACCOUNT);
+        fixture.set("PATH", path_with_tool());
         fixture.unset("LEASEHOLD_START_AT");
         fixture.edit_with("s/?$//");
         Self { fixture, storage, handler, watch: Watch::default() }
