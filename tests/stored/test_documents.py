@@ -18,8 +18,8 @@ def contents(records: list[Any]) -> list[tuple[str, int | None, str, bytes]]:
 
 
 class Documents(unittest.TestCase):
-    def redrive(self, account: Account, source: str, *options: str) -> list[Any]:
-        result = account.run_tool("redrive", f"--from={source}", "--handler=jsonl:records", "--apply", *options)
+    def redrive(self, account: Account, source: str, **variables: str) -> list[Any]:
+        result = account.run_tool("redrive", f"--from={source}", "--handler=jsonl:records", "--apply", **variables)
         self.assertEqual(result.returncode, 0, result.stderr)
         records = json_lines((account.folder / "records").read_text())
         self.assertEqual({(r["stream"], r["shard"]) for r in records}, {("orders", "shardId-000000000000")})
@@ -70,6 +70,6 @@ class Documents(unittest.TestCase):
                 key, document = ((version / f"bucket-object.{suffix}").read_text() for suffix in ("key", "json"))
                 account.client("s3").create_bucket(Bucket="failed")
                 account.client("s3").put_object(Bucket="failed", Key=key, Body=document)
-                records = self.redrive(account, "arn:aws:s3:::failed", "--namespace=app")
+                records = self.redrive(account, "arn:aws:s3:::failed", LEASEHOLD_NAMESPACE="app")
                 self.assertEqual(contents(records), [("1", 0, "key", b"one"), ("1", 1, "key", b"two")])
                 self.assert_arrival_times(records, document)

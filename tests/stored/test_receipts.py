@@ -21,17 +21,19 @@ class Receipts(unittest.TestCase):
         if situation:
             account.load_rows("v4", f"{situation}:")
         path = STORED / document
+        variables: dict[str, str] = {}
         if path.suffix == ".jsonl":
             # A copy, so that nothing can be written beside the stored file.
             options = [f"--from={shutil.copy(path, account.folder)}"]
         elif path.stem.endswith("bucket-object"):
             key = path.with_suffix(".key").read_text()
             account.client("s3").put_object(Bucket="failed", Key=key, Body=path.read_bytes())
-            options = [f"--from={BUCKET}", "--namespace=app"]
+            options = [f"--from={BUCKET}"]
+            variables["LEASEHOLD_NAMESPACE"] = "app"
         else:
             account.client("sqs").send_message(QueueUrl=account.queue, MessageBody=path.read_text())
             options = [f"--from={QUEUE}"]
-        result = account.run_tool("redrive", *options, "--apply", "--out-of-order", "--json")
+        result = account.run_tool("redrive", *options, "--apply", "--out-of-order", "--json", **variables)
         self.assertEqual(result.returncode, code, result.stderr)
         return json.loads(result.stdout)
 

@@ -44,7 +44,7 @@ class SharedDestination(unittest.TestCase):
                 self.assertEqual(self.account.totals(), dict.fromkeys("abcde", 1))
 
                 self.account.settings = WITHOUT_TRANSACTIONS
-                self.assertEqual(self.redrive(destination, "--table=other-leases"), (5, None))
+                self.assertEqual(self.redrive(destination, "--table=other-leases", "--yes"), (5, None))
 
     def test_an_exported_file_is_delivered_whatever_table_it_names(self) -> None:
         self.load("bucket")

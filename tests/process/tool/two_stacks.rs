@@ -149,5 +149,5 @@ async fn replaced_table_is_reached_by_its_name_or_through_a_file() {
     let file = folder.path().join("other").display().to_string();
     ours.ok(&format!("redrive --table {OTHER} --export {file}")).await;
     assert_eq!(sequences(&ours.exported(&format!("--from {file}")).await), *records);
-    assert_eq!(sequences(&ours.exported(&format!("--table {OTHER}")).await), *records);
+    assert_eq!(sequences(&ours.exported(&format!("--table {OTHER} --yes")).await), *records);
 }

@@ -135,7 +135,8 @@ async fn redrive_waits_for_the_older_batches_of_a_renamed_table() {
 
     let error = incident.scripted_in_shell("leasehold redrive --apply", 5).await.error();
     // The old table has no rows, so nothing shows that the batch's key is parked.
-    let error = incident.scripted_in_shell(advised(&error, "older table"), 5).await.error();
+    let of_old_table = format!("{} --yes", advised(&error, "older table"));
+    let error = incident.scripted_in_shell(&of_old_table, 5).await.error();
     incident.scripted_in_shell(advised(&error, "--out-of-order"), 0).await;
     incident.scripted_in_shell("leasehold redrive --apply", 0).await;
     incident.scripted("parked --release key", 0).await;

@@ -202,7 +202,9 @@ async fn unpark_waits_for_the_batches_of_the_old_table() {
     let help = error.lines().find(|line| line.contains("older table")).expect(&error);
     let advised = help.split('`').nth(1).unwrap();
     assert_has(advised, &[&format!("redrive --table {TABLE} --apply")]);
-    site.scripted(advised.trim_start_matches("leasehold "), 0).await;
+    // The tool asks whether this reader has replaced the one with the old table.
+    let redrive = site.agreeing(advised.trim_start_matches("leasehold "), 0).await;
+    assert_eq!(redrive.questions, ["Redrive anyway?"]);
     site.scripted(UNPARK, 0).await;
     assert_repaired(&mut site).await;
 }
