@@ -118,6 +118,9 @@ async fn failure_behind_a_slow_key_is_shown_and_skip_says_why_it_waits() {
         assert_eq!((&status["state"], &status["blocked"]), (&json!("blocked"), &Value::Null));
         assert_eq!(status["owner"].is_string(), is_held);
         assert_eq!(status["lane_failure"]["first"], **failing);
+        assert_has(&status["lane_failure"]["error"].to_string(), &["KeyError"]);
+        let [for_monitoring, _] = site.tool.run("status --json --exit-code", 6).await;
+        assert!(for_monitoring.contains(failing) && !for_monitoring.contains("KeyError"));
 
         let [shown, notes] = site.tool.run("inspect 0", 0).await;
         assert_has(&shown, &["is blocked since", "KeyError: quantity", failing, "  x  bad\n"]);

@@ -1,4 +1,4 @@
-//! A service's program that the tool starts with `--runtime`.
+//! A service's program that the tool starts, with or without `--runtime`.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::processes::{BINARY, STREAM, TABLE, put, world};
 
 /// Redrives a file with the record `skipped` to `program`, while the stream has the record `live` and a free shard. The
 /// program must not take that shard. Returns the tool, which has ended.
-async fn redrive(program: &Path, arguments: &[&str]) -> Function {
+async fn redrive(options: &[&str], program: &Path, arguments: &[&str]) -> Function {
     let world = world(1).await;
     put(&world, b"live").await;
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -20,7 +20,8 @@ async fn redrive(program: &Path, arguments: &[&str]) -> Function {
         .envs(super::settings_in("examples/service/local.env"))
         .env("HEALTH_ADDRESS", "127.0.0.1:0")
         .args(["redrive", "--from", file.path().to_str().unwrap(), "--apply", "--out-of-order"])
-        .args(["--runtime", "--", program.to_str().unwrap()])
+        .args(options.iter().copied())
+        .args(["--", program.to_str().unwrap()])
         .args(arguments.iter().copied());
     let tool = tool.spawn().await;
 
@@ -36,11 +37,36 @@ async fn redrive(program: &Path, arguments: &[&str]) -> Function {
 #[tokio::test]
 async fn example_passes_the_tools_batches_to_its_handler() {
     let program = Path::new(BINARY).with_file_name("examples/service");
-    let tool = redrive(&program, &[]).await;
+    let tool = redrive(&["--runtime"], &program, &[]).await;
     let output = tool.output();
     assert!(tool.wait().await.success(), "{output}");
     assert!(output.contains(": skipped\n") && !output.contains(": live\n"), "{output}");
     assert!(!output.contains("listening"), "a running instance may have the port: {output}");
+}
+
+#[tokio::test]
+async fn example_without_runtime_takes_no_shard_and_the_tool_names_the_option() {
+    let program = Path::new(BINARY).with_file_name("examples/service");
+    assert_asks_for_runtime(redrive(&[], &program, &[]).await).await;
+}
+
+/// The tool restarts this test binary, which then acts as a program that builds its own broker.
+#[tokio::test]
+async fn serve_without_runtime_fails_without_a_panic() {
+    if std::env::var_os("_LEASEHOLD_HANDLE_BATCHES").is_some() {
+        let broker = |env: Environment| async move { env.broker(|_: Batch| async {}) };
+        eprintln!("{}", within("the error", leasehold::lambda::serve(broker)).await.unwrap_err());
+        std::process::exit(1);
+    }
+    let test = std::thread::current().name().unwrap().to_owned();
+    let program = std::env::current_exe().unwrap();
+    assert_asks_for_runtime(redrive(&[], &program, &[&test, "--exact", "--nocapture"]).await).await;
+}
+
+async fn assert_asks_for_runtime(tool: Function) {
+    let output = tool.output();
+    assert_eq!(tool.wait().await.code(), Some(2), "{output}");
+    assert!(output.contains("add --runtime before --") && !output.contains("panic"), "{output}");
 }
 
 /// The tool restarts this test binary, which then acts as a service that knows nothing of redrives.
@@ -54,15 +80,19 @@ async fn services_run_is_refused_with_the_lines_to_add() {
     }
     let test = std::thread::current().name().unwrap().to_owned();
     let program = std::env::current_exe().unwrap();
-    let tool = redrive(&program, &[&test, "--exact", "--nocapture"]).await;
-    let output = tool.output();
-    assert!(!tool.wait().await.success(), "{output}");
+    for options in [&["--runtime"][..], &[]] {
+        let tool = redrive(options, &program, &[&test, "--exact", "--nocapture"]).await;
+        let output = tool.output();
+        assert!(!tool.wait().await.success(), "{output}");
+        assert!(output.contains("needs the option --runtime"), "{output}");
 
-    let advice = output.split('`').find(|code| code.contains("lambda::run(")).expect(&output);
-    for text in [
-        include_str!("../../../../examples/service/main.rs"),
-        include_str!("../../../../docs/guides/service.md"),
-    ] {
-        assert!(Vec::from_iter(text.split_whitespace()).join(" ").contains(advice), "{advice}");
+        let advice = output.split('`').find(|code| code.contains("lambda::run(")).expect(&output);
+        for text in [
+            include_str!("../../../../examples/service/main.rs"),
+            include_str!("../../../../docs/guides/service.md"),
+        ] {
+            let text = Vec::from_iter(text.split_whitespace()).join(" ");
+            assert!(text.contains(advice), "{advice}");
+        }
     }
 }

@@ -20,7 +20,7 @@ struct LongPause {
     handler: Handler,
     /// It knows the limit.
     tool: Tool,
-    /// The two records that arrived an hour ago.
+    /// The two records that arrived as the pause began.
     waiting: Vec<String>,
 }
 
@@ -39,7 +39,8 @@ impl LongPause {
         let backdate_records = move |reply: &mut Value| {
             for record in reply["Records"].as_array_mut().into_iter().flatten() {
                 if old.iter().any(|sequence| record["SequenceNumber"] == *sequence) {
-                    record["ApproximateArrivalTimestamp"] = json!((now_ms() - HOUR_MS) / 1_000);
+                    record["ApproximateArrivalTimestamp"] =
+                        json!(now_ms() / 1_000 - PAUSED_SECONDS);
                 }
             }
         };
@@ -58,7 +59,8 @@ impl LongPause {
         let [_, error] = self.tool.run("resume", 5).await;
         for part in [
             WARNING,
-            "\n  help: to keep those records, deploy without that limit, and then resume\n",
+            "\n  help: to keep those records, remove that limit with `leasehold ",
+            " set --wait MaximumRecordAgeInSeconds=-1`",
             "\n  help: to give them up, add --yes\n",
         ] {
             assert!(error.contains(part), "{part}: {error}");
@@ -133,7 +135,7 @@ async fn question_comes_before_force_abandons_a_backfill() {
     let limited = tool.clone().with(LIMIT[0].0, 60).with(LIMIT[1].0, LIMIT[1].1);
     let [_, error] = limited.run("resume --force", 5).await;
     assert!(error.contains("with up to a minute until the next run"), "{error}");
-    assert!(error.contains("help: to keep those records, deploy without that limit"), "{error}");
+    assert!(error.contains("help: to keep those records, remove that limit"), "{error}");
     assert_eq!(kinds(&probe.json().await), ["backfill"]);
 
     tool.ok("resume --force").await;
@@ -141,6 +143,25 @@ async fn question_comes_before_force_abandons_a_backfill() {
     catch_up(&reader.spawn().await).await.unwrap();
     assert_eq!(sequences(&std::fs::read_to_string(output).unwrap()).len(), 1);
     probe.assert_healthy().await;
+}
+
+#[tokio::test]
+async fn quiet_shard_goes_by_its_next_record_or_else_by_its_row() {
+    let LongPause { world, handler, tool, waiting } = LongPause::start().await;
+    // The shard was read to its end two hours ago, and has had no record until now.
+    edit_row(&world, &row_key(SHARD), [("checkpoint", S(waiting[1].clone()))]).await;
+    assert!(!tool.run("check", 0).await[1].contains("behind"));
+    let new = put(&world, 1).await;
+
+    let denial = Rule::on("GetShardIterator").answer(Error::denied_kinesis("GetShardIterator"));
+    let denial = world.kinesis_proxy.rule(denial);
+    let [_, error] = tool.run("resume", 5).await;
+    assert!(error.contains(WARNING), "{error}");
+    denial.remove();
+
+    assert!(!tool.run("check", 0).await[1].contains("behind"));
+    assert_eq!(tool.run("resume", 0).await[1], "");
+    assert_eq!(handler.run(&world, &LIMIT).await, new);
 }
 
 #[tokio::test]

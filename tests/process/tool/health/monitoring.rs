@@ -2,6 +2,7 @@
 //!
 //! A real run stores each blockage and then ends, so that the tests can set the blockage's age.
 
+use aws_sdk_dynamodb::types::AttributeValue::Ss;
 use leasehold_testkit::proxy::Rule;
 
 use super::lasting::edit_member;
@@ -85,17 +86,84 @@ async fn output_for_monitoring_leaves_out_the_handlers_error() {
 
     let text = tool.run("status --exit-code", 6).await.concat();
     assert!(text.contains("BLOCKED: see `leasehold inspect 0`") && !text.contains(CARD), "{text}");
-    let without_exit_code = serde_json::from_str(&tool.ok("status --json").await).unwrap();
-    for status in [probe.json().await, without_exit_code] {
-        assert_eq!(kinds(&status), ["blocked"]);
-        assert!(!status["problems"].to_string().contains(CARD), "{status:#}");
-        assert!(status["shards"][0]["blocked"]["error"].to_string().contains(CARD), "{status:#}");
-    }
+    let without_exit_code: Value = serde_json::from_str(&tool.ok("status --json").await).unwrap();
+    assert_eq!(kinds(&without_exit_code), ["blocked"]);
+    assert!(!without_exit_code["problems"].to_string().contains(CARD), "{without_exit_code:#}");
+    assert!(without_exit_code["shards"][0]["blocked"]["error"].to_string().contains(CARD));
+
+    let status = probe.json().await;
+    assert_eq!(kinds(&status), ["blocked"]);
+    assert!(!status.to_string().contains(CARD), "{status:#}");
+    let shard = &status["shards"][0];
+    assert_eq!((shard["blocked"].get("error"), shard.get("error")), (None, Some(&Value::Null)));
 
     for line in ["status", "inspect 0"] {
         assert!(tool.ok(line).await.contains(CARD), "{line}");
     }
     incident.assert_repair_loses_nothing(&probe).await;
+}
+
+#[tokio::test]
+async fn output_for_monitoring_only_counts_the_parked_keys() {
+    const KEYS: [&str; 2] = ["ann@example.com", "bob@example.com"];
+    let world = world(1).await;
+    handled(&world).await;
+    edit_row(&world, &row_key(SHARD), [("parked", Ss(KEYS.map(Into::into).into()))]).await;
+    let probe = Probe::of(&world);
+
+    let status = probe.json().await;
+    let text = probe.tool.run("status --exit-code", 6).await.concat();
+    assert!(!format!("{status}{text}").contains("example.com"), "{status:#}{text}");
+    let shard = &status["shards"][0];
+    assert_eq!((shard.get("parked"), &shard["parked_count"]), (None, &json!(2)));
+
+    let plain: Value = serde_json::from_str(&probe.tool.ok("status --json").await).unwrap();
+    let shard = &plain["shards"][0];
+    assert_eq!((&shard["parked"], shard.get("parked_count")), (&json!(KEYS), None));
+}
+
+/// The lag stays just above the limit, because the reader passes each record as soon as it is too old.
+#[tokio::test]
+async fn check_fails_while_an_age_limit_discards_records() {
+    const LIMIT: &str = "LEASEHOLD_MAXIMUM_RECORD_AGE_IN_SECONDS";
+    let world = world(1).await;
+    let discarded = put(&world, 2).await.remove(0);
+    let old = discarded.clone();
+    let backdate = move |reply: &mut Value| {
+        for record in reply["Records"].as_array_mut().into_iter().flatten() {
+            if record["SequenceNumber"] == old {
+                record["ApproximateArrivalTimestamp"] = json!(now_ms() / 1_000 - 130);
+            }
+        }
+    };
+    world.kinesis_proxy.rule(Rule::on("GetRecords").change_reply(backdate));
+    let handler = Handler::start().await;
+    handler.fail_with("LeaseholdUnavailable", "no database");
+    let settings = [(LIMIT, "120"), ("LEASEHOLD_ON_FAILURE", "discard")];
+    let function = handler.reader(&world).envs(settings).spawn().await;
+    begin_run(&function, "run");
+    let has_discarded = |status: &Value| {
+        let shard = &status["shards"][0];
+        shard["checkpoint"] == discarded && shard["blocked"].is_object()
+    };
+    Probe::of(&world).until("discarded record", has_discarded).await;
+    processes::final_output(&function).await;
+
+    let probe_for = async |destination: &str| {
+        // Each discarded batch ends its blockage, so that none lasts for a minute.
+        edit_member(&world, "blocked", "since", seconds_ago(0)).await;
+        Probe::of_function(&world, json!({ LIMIT: "120", "LEASEHOLD_ON_FAILURE": destination }))
+            .await
+    };
+    for unseen in ["discard", &QUEUE.replace("sqs", "sns")] {
+        assert_eq!(kinds(&probe_for(unseen).await.json().await), ["lag"], "{unseen}");
+    }
+
+    // The operator's own limit wins. In a queue, `status` would see the records themselves.
+    let Probe { tool, .. } = probe_for("discard").await;
+    Probe::new(&tool, "--function reader --max-lag 5m").assert_healthy().await;
+    let with_queue = with_queue_of(Tool::of(&world), 0).await.with(LIMIT, 120);
+    Probe::new(&with_queue, "").assert_healthy().await;
 }
 
 /// §owed-is-shown
