@@ -42,10 +42,11 @@ async fn poison_record_is_repaired_as_printed() {
     join_all([false, true].map(repair_poison_record)).await;
 }
 
-/// The first command of a step in the section on an outage.
-fn outage_step(number: u32) -> String {
-    let section = Section::of("operations", "The handler is broken or its database is down");
-    section.whole_step(number).commands().remove(0)
+/// The command that has this `word` in a step of the section on an outage.
+fn outage_step(number: u32, word: &str) -> String {
+    let section = Section::of("repairs", "An outage with a retry or age limit");
+    let mut commands = section.whole_step(number).commands().into_iter();
+    commands.find(|command| command.contains(word)).expect(word)
 }
 
 /// The reader gives the value 1 of `a` and `b` up in an outage, and then reads the value 2 of `a`.
@@ -59,18 +60,20 @@ async fn suffer_outage(stack: &Stack) {
     stack.tick().await;
 }
 
-/// Follows the section, and the `help:` line that has `option`. Returns what is stored in the end.
+/// Follows the section, with its redrive that has `option`. Returns what is stored in the end.
 async fn repair_outage(destination: String, has_transactions: bool, option: &str) -> String {
     let stack = Stack::start().await.with_transactions(has_transactions).await;
     let stack = stack.giving_up_to(&destination);
     suffer_outage(&stack).await;
     assert_eq!(stack.stored().await, "a=2 (1)");
 
-    stack.agreeing(&outage_step(1), 0).await;
-    let refusal = stack.agreeing(&outage_step(3), 5).await.stderr;
+    stack.agreeing(&outage_step(1, "pause"), 0).await;
+    let refusal = stack.agreeing("redrive --apply", 5).await.stderr;
     assert_eq!(stack.stored().await, "a=2 (1)");
-    stack.agreeing(&suggested(&refusal, option), 0).await;
-    stack.agreeing(&outage_step(4), 0).await;
+    let redrive = outage_step(3, option);
+    assert_eq!(suggested(&refusal, option), redrive);
+    stack.agreeing(&redrive, 0).await;
+    stack.agreeing(&outage_step(4, "resume"), 0).await;
 
     stack.tick().await;
     assert_healthy(&stack).await;
@@ -104,9 +107,9 @@ async fn outage_with_parked_keys_is_repaired_as_printed() {
         suffer_outage(&stack).await;
         assert_has(&stack.scripted("status", 0).await.text(), "PARKED");
 
-        stack.agreeing(&outage_step(1), 0).await;
-        stack.agreeing(&format!("{} --unpark", outage_step(3)), 0).await;
-        stack.agreeing(&outage_step(4), 0).await;
+        stack.agreeing(&outage_step(1, "pause"), 0).await;
+        stack.agreeing(&outage_step(3, "--unpark"), 0).await;
+        stack.agreeing(&outage_step(4, "resume"), 0).await;
 
         stack.write("b", 2).await;
         stack.tick().await;

@@ -5,8 +5,9 @@ use serde_json::json;
 use super::WOULD_STOP;
 use super::listing::waiting_records;
 use super::new_stream::commands;
+use super::outage::{command_of_step, redrives};
 use super::overtaken::drop_or_correct_waiting_records;
-use super::page::Section;
+use super::page::{Section, command_in};
 use super::parked::{assert_has, parking_in};
 use super::redrives::give_up_old_values;
 use super::site::Site;
@@ -24,20 +25,30 @@ struct Refusal {
     error: String,
 }
 
-/// Types the section's commands for parked keys. The operator adds `--edit` if the list has a malformed record.
+/// The command in the row of the table for malformed records that ends with these `words`.
+fn command_of_row(words: &str) -> String {
+    command_in(section().code_after(words)).expect(words)
+}
+
+/// Types the section's commands for parked keys. For valid records, the section leads to the steps for an outage.
 async fn follow_until_refused(site: &Site) -> Refusal {
-    let section = section();
-    let [status, list, mut redrive, _] = section.commands().try_into().unwrap();
+    let [status, list] = section().commands().try_into().unwrap();
     let status = site.agreeing(&status, 0).await.stdout;
     assert_has(&status, &["A REDRIVE"]);
 
     let list = site.agreeing(&list, 0).await.text();
-    section.assert_says("If a record is malformed, add `--edit` when you redrive");
-    if waiting_records(&list).iter().any(|record| record.payload.contains(r#""bad":true"#)) {
-        redrive += " --edit";
-    }
+    let is_malformed =
+        waiting_records(&list).iter().any(|record| record.payload.contains(r#""bad":true"#));
+    let redrive = if is_malformed {
+        command_of_row("[wait too](repairs.md#parked-keys).")
+    } else {
+        section().assert_says("follow [An outage with a retry or age limit]");
+        site.agreeing(&command_of_step(1), 0).await;
+        redrives().unpark
+    };
 
-    section.assert_says("The command refuses a standard SQS queue");
+    Section::of("repairs", "Parked keys")
+        .assert_says("the command refuses it, and prints the commands to use instead");
     let before = site.handled();
     let error = site.agreeing(&redrive, 2).await.stderr;
     assert_eq!(site.handled(), before);
@@ -59,7 +70,6 @@ async fn release_the_keys(mut site: Site) {
 
     let Refusal { status, list, error } = follow_until_refused(&site).await;
     assert!(status.contains("PARKED") && !list.contains(WOULD_STOP), "{status}{list}");
-    section().assert_says("and prints the commands to use instead");
     let [pause, redrive, release, resume] = commands(&error)[..] else { panic!("{error}") };
 
     assert_eq!([pause, resume], ["pause --wait", "resume"]);
@@ -106,19 +116,20 @@ async fn parked_keys_in_a_standard_queue_are_delivered_in_order() {
     );
 }
 
-/// The records `a=1` and `b=1` wait in this queue, and later ones have overtaken them. Types the section's commands
-/// for keys that are not parked. Also returns its redrive, and the commands in that redrive's `help:` lines.
+/// The records `a=1` and `b=1` wait in this queue, and later ones have overtaken them. Types the section's commands, and
+/// then a plain redrive. Also returns that redrive, and the commands in its `help:` lines.
 async fn refused_without_parking(name: &str) -> (Site, String, [String; 2]) {
     let mut site = Site::start().await;
     site.go_to_production(&queue(name).await.arn);
     give_up_old_values(&mut site).await;
 
-    let [status, list, _, redrive] = section().commands().try_into().unwrap();
+    let [status, list] = section().commands().try_into().unwrap();
+    let redrive = "redrive --apply".to_owned();
     let status = site.agreeing(&status, 0).await.stdout;
     assert!(status.contains("A REDRIVE") && !status.contains("PARKED"), "{status}");
     assert_eq!(waiting_records(&site.agreeing(&list, 0).await.stdout).len(), 2);
     let error = site.agreeing(&redrive, 5).await.stderr;
-    section().assert_shows(&redrive, &error);
+    assert_has(&error, &["the stream is not paused, so newer records could reach the handler"]);
     assert_eq!(site.handled().copy, site.written().copy);
 
     let helps = Vec::from_iter(commands(&error).into_iter().map(str::to_owned));
@@ -128,6 +139,20 @@ async fn refused_without_parking(name: &str) -> (Site, String, [String; 2]) {
 async fn handler_that_counts() {
     let (site, _, [out_of_order, _]) = refused_without_parking("unparked-and-counted").await;
     site.agreeing_then_tick(&out_of_order).await;
+    assert_eq!(site.handled().totals, site.written().totals);
+    confirm_the_fix(&site).await;
+}
+
+async fn malformed_record_for_a_handler_that_counts() {
+    let mut site = Site::start().await;
+    site.go_to_production(&queue("unparked-and-malformed").await.arn);
+    site.write(json!({ "key": "a", "value": 1, "bad": true })).await;
+    site.write_new_values().await;
+    site.tick().await;
+
+    site.edit_with("s/true/false/");
+    site.agreeing_then_tick(&command_of_row("only counts or appends, or ignores old records."))
+        .await;
     assert_eq!(site.handled().totals, site.written().totals);
     confirm_the_fix(&site).await;
 }
@@ -144,7 +169,6 @@ async fn handler_that_upserts() {
     let (site, error) = refused_in_a_pause("unparked-and-upserted").await;
     let help = error.lines().find(|line| line.contains("only upserts")).expect(&error);
     site.agreeing_then_tick(commands(help)[0]).await;
-    section().assert_says("If you pause the stream, run `resume` once the redrive has succeeded");
     site.agreeing_then_tick("resume").await;
     site.assert_replayed();
     confirm_the_fix(&site).await;
@@ -165,6 +189,7 @@ async fn handler_that_does_both() {
 async fn without_parked_keys_each_kind_of_handler_has_its_case() {
     tokio::join!(
         Box::pin(handler_that_counts()),
+        Box::pin(malformed_record_for_a_handler_that_counts()),
         Box::pin(handler_that_upserts()),
         Box::pin(handler_that_does_both())
     );

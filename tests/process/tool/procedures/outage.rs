@@ -1,11 +1,11 @@
-//! *The handler is broken or its database is down*, for a handler that upserts and deletes.
+//! *An outage with a retry or age limit*, for a handler that upserts and deletes.
 
 use serde_json::{Value, json};
 
 use super::history::{History, Objection};
 use super::new_stream::commands;
 use super::overtaken::drop_or_correct_waiting_records;
-use super::page::{OMISSION, Section};
+use super::page::Section;
 use super::parked::assert_has;
 use super::shop::{Shop, cents, overwrite};
 use super::site::Site;
@@ -14,37 +14,44 @@ use crate::processes::STREAM;
 use crate::tool::SHARD;
 
 fn section() -> Section {
-    Section::of("operations", "The handler is broken or its database is down")
+    Section::of("repairs", "An outage with a retry or age limit")
 }
 
 /// The only command of a step.
-fn command_of_step(number: u32) -> String {
+pub(super) fn command_of_step(number: u32) -> String {
     let [command] = section().whole_step(number).commands().try_into().unwrap();
     command
 }
 
-/// Step 3's redrive, and its example for a handler that only upserts or deletes.
-fn redrive_and_replay() -> [String; 2] {
-    section().whole_step(3).commands().try_into().unwrap()
+/// The commands of step 3, each for its case.
+pub(super) struct Redrives {
+    pub(super) unpark: String,
+    pub(super) out_of_order: String,
+    pub(super) replay: String,
 }
 
-/// Types step 3's redrive, which must stop as the page shows. Returns its error.
-async fn stop_at_overtaken_records(site: &Site) -> String {
-    let [redrive, replay] = redrive_and_replay();
+pub(super) fn redrives() -> Redrives {
+    let [unpark, out_of_order, replay] = section().whole_step(3).commands().try_into().unwrap();
+    Redrives { unpark, out_of_order, replay }
+}
+
+/// Types a redrive without any of step 3's options. It must stop, and offer the page's commands.
+async fn stop_at_overtaken_records(site: &Site) {
     let before = site.handled();
-    let error = site.agreeing(&redrive, 5).await.stderr;
+    let error = site.agreeing("redrive --apply", 5).await.stderr;
     assert_eq!(site.handled(), before);
 
-    section().replace("2026-12-29T08:59:50.918Z", OMISSION).assert_shows(&redrive, &error);
-    assert!(commands(&error).contains(&replay.as_str()), "{error}");
-    error
+    assert_has(&error, &["the reader has gone past these records", "\"Repair without a replay\""]);
+    let Redrives { out_of_order, replay, .. } = redrives();
+    for command in [out_of_order, replay] {
+        assert!(commands(&error).contains(&command.as_str()), "{error}");
+    }
 }
 
 /// Step 3 for a handler that only upserts or deletes. Returns the standard error of its last command.
 async fn redrive_with_a_replay(site: &Site) -> String {
     stop_at_overtaken_records(site).await;
-    let [_, replay] = redrive_and_replay();
-    site.agreeing_then_tick(&replay).await.stderr
+    site.agreeing_then_tick(&redrives().replay).await.stderr
 }
 
 /// Step 4, before which the operator's pause must still hold.
@@ -151,16 +158,15 @@ async fn redrive_with_a_replay_leaves_the_newest_values() {
 
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
-async fn first_help_gives_a_handler_that_counts_exact_totals() {
+async fn redrive_out_of_order_gives_a_handler_that_counts_exact_totals() {
     let mut outage = Outage::start(&queue("outage-of-counts").await.arn).await;
     outage.give_up(3, [put("a", 1), put("b", 1)]).await;
     outage.write_and_run(2, [put("a", 2), delete("b")]).await;
     outage.pause().await;
 
     let site = &outage.site;
-    let error = stop_at_overtaken_records(site).await;
-    let help = error.lines().find(|line| line.contains("only counts")).expect(&error);
-    site.agreeing_then_tick(commands(help)[0]).await;
+    stop_at_overtaken_records(site).await;
+    site.agreeing_then_tick(&redrives().out_of_order).await;
     resume(site).await;
     assert_eq!(site.handled().totals, site.written().totals);
     site.assert_nothing_waits().await;
@@ -209,7 +215,7 @@ async fn malformed_records_in_the_redrive() {
     outage.pause().await;
     stop_at_overtaken_records(&outage.site).await;
 
-    let [_, replay] = redrive_and_replay();
+    let replay = redrives().replay;
     let page = malformed_records();
     let option = page.code_after("stops at a malformed record,** add");
     assert_has(&outage.site.agreeing(&replay, 1).await.stderr, &[option]);
@@ -234,7 +240,7 @@ async fn expired_start_stops_the_steps_before_the_redrive() {
     outage.history.expire(&outage.site, Objection::Refusal).await;
     outage.pause().await;
 
-    let [_, replay] = redrive_and_replay();
+    let replay = redrives().replay;
     assert_has(
         &outage.site.agreeing(&replay, 5).await.stderr,
         &["expired", "\"Repair without a replay\""],
@@ -251,10 +257,9 @@ async fn parked_keys_are_released_within_the_pause() {
     outage.write_and_run(2, [put("a", 2), delete("b"), put("healthy", 1)]).await;
     outage.pause().await;
 
-    let [redrive, _] = redrive_and_replay();
-    section().step(3).assert_says("Add `--unpark` if `status` says `PARKED`");
+    section().assert_says("**If `status` says `PARKED`,** deliver each key's records in order");
     assert_has(&outage.site.agreeing("status", 0).await.stdout, &["PARKED"]);
-    outage.site.agreeing_then_tick(&format!("{redrive} --unpark")).await;
+    outage.site.agreeing_then_tick(&redrives().unpark).await;
     assert!(!outage.site.handled().copy.contains_key("in-the-pause"));
 
     resume(&outage.site).await;

@@ -12,13 +12,12 @@ use crate::moto_destinations::{bucket, queue};
 use crate::processes::{STREAM, TABLE, final_output, number, secs};
 use crate::tool::SHARD;
 
-/// The parameters and values in a section's first block.
+/// The parameters and values of a section's first command, which is a `set`.
 fn parameters_of(heading: &str) -> Vec<(String, String)> {
-    let parameter = |line: &str| {
-        let (name, value) = line.split_once(": ").expect(line);
-        (name.to_owned(), value.trim_matches('"').to_owned())
-    };
-    Section::of("production", heading).block("yaml").lines().map(parameter).collect()
+    let command = Section::of("production", heading).commands().remove(0);
+    let words = command.strip_prefix("set ").expect(&command).split(' ');
+    let parameters = words.filter_map(|word| word.split_once('='));
+    parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// The variable that the stack sets for a `parameter`.
@@ -36,6 +35,8 @@ fn variable_for(parameter: &str) -> String {
 /// A reader with the settings for every reader, and those under this `heading`.
 async fn deployed_as_in(heading: &str, destination: &str) -> Site {
     let mut site = Site::start().await;
+    // A stack has this default, although the variable does not.
+    site.set("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", true);
     for (name, value) in [parameters_of("For every reader"), parameters_of(heading)].concat() {
         match name.as_str() {
             "AlarmTopicArn" => {}

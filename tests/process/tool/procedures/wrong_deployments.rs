@@ -225,12 +225,12 @@ impl Incident {
 
         let mut expected = self.site.written().totals;
         for key in &self.handled_since {
-            let warning =
-                "before you deploy.** Otherwise the replay counts the newest records twice.";
+            let warning = "before you change the filter.** Otherwise the replay counts the newest records twice.";
             let section = Section::of("alarms", "EverythingFilteredAlarm");
             section.assert_says(warning);
             section.assert_says("Rolling `Filter` back needs the pause of step 1 too");
-            Section::of("operations", "Deployments").assert_says("Rolling `Filter` back needs");
+            Section::of("operations", "Deployments")
+                .assert_says("needs a pause even for a rollback");
             expected.insert(key.clone(), 2);
         }
         assert_totals(&self.site, expected, &self.log);
