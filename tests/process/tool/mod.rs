@@ -46,6 +46,7 @@ mod redrive;
 mod repeats;
 mod rewinds;
 mod safeguards;
+mod set;
 mod sign_in;
 mod slow_table;
 mod stack_name;
