@@ -12,6 +12,7 @@ mod questions;
 mod results;
 mod runbook;
 mod stack;
+mod unfinished_calls;
 
 #[track_caller]
 fn assert_has(text: &str, part: &str) {
