@@ -10,7 +10,6 @@ mod kept_files;
 mod replays;
 
 use std::collections::BTreeMap;
-use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use base64::Engine;
@@ -22,7 +21,7 @@ use leasehold_testkit::wait::until;
 use serde_json::Value;
 
 use super::SHARD;
-use super::fixture::{self, ANY_CODE, Finished, Fixture};
+use super::fixture::{self, ANY_CODE, Finished, Fixture, wraps_fixture};
 use crate::processes::{STREAM, TABLE, final_output, secs, set_page_size};
 
 const GONE_PAST: &str = "the reader has gone past these records";
@@ -71,19 +70,7 @@ struct Shop {
     database: Arc<Mutex<Database>>,
 }
 
-impl Deref for Shop {
-    type Target = Fixture;
-
-    fn deref(&self) -> &Fixture {
-        &self.fixture
-    }
-}
-
-impl DerefMut for Shop {
-    fn deref_mut(&mut self) -> &mut Fixture {
-        &mut self.fixture
-    }
-}
+wraps_fixture!(Shop);
 
 impl Shop {
     async fn start(shards: usize) -> Self {
