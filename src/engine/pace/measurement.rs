@@ -44,6 +44,7 @@ pub(super) struct Measurement {
     /// The watermark's index when a lane last looked.
     next_index: u64,
     lanes: Vec<LaneState>,
+    has_been_blocked: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -73,6 +74,7 @@ impl Measurement {
             began: None,
             next_index: position.next_index,
             lanes: vec![LaneState::default(); lanes],
+            has_been_blocked: false,
         }
     }
 
@@ -152,6 +154,15 @@ impl Measurement {
     pub(super) fn add_cpu_sample(&mut self, percent: u64) {
         self.open.cpu_percents += percent;
         self.open.cpu_samples += 1;
+    }
+
+    /// Drops the figures at the first blockage, which may be an outage that says nothing about the time after it.
+    /// Later ones are measured, or a handler that keeps failing would never be named.
+    pub(super) fn note_blockage(&mut self) {
+        if !std::mem::replace(&mut self.has_been_blocked, true) {
+            self.closed.clear();
+            self.began = None;
+        }
     }
 
     /// Credits the watermark's move to the lane that had held it, and closes the period if that is due.

@@ -22,7 +22,7 @@ use crate::util::sync::lock;
 /// A shard is measured from this lag on, beyond its batching window.
 pub(crate) const MEASURED_LAG: Duration = Duration::from_secs(30);
 
-/// After a blockage of this length, the earlier figures say nothing about the recovery.
+/// After a blockage of this length, the earlier figures say nothing about the recovery, even if it was not the first.
 const LONG_BLOCKAGE: Duration = Duration::from_secs(60);
 
 /// `None` unless the shard is behind.
@@ -102,6 +102,9 @@ impl HeldShard {
         }
 
         let measurement = meter.get_or_insert_with(|| Measurement::new(read.lanes.get(), position));
+        if is_blocked {
+            measurement.note_blockage();
+        }
         if let Some(percent) = self.context.capacity.cpu_percent() {
             measurement.add_cpu_sample(percent);
         }
