@@ -6,6 +6,7 @@
 mod age_limit;
 mod deleted_rows;
 mod destination;
+mod diagnosis;
 mod facts;
 mod failing_runs;
 mod gaps;
