@@ -200,7 +200,7 @@ async fn only_finished_rows_expire_and_deleting_them_replays_nothing() {
         };
         let week = i128::from(EPOCH_SECONDS + 7 * 24 * 3_600);
         assert!((week..week + 10).contains(&i128::from(at)), "{at}");
-        scene.leases.0.delete(&key(shard));
+        scene.leases.inner().delete(&key(shard));
     }
     // Both while the shards are still listed, and afterwards.
     for is_listed in [true, false] {
@@ -227,7 +227,7 @@ async fn time_to_live_pauses_no_run_that_has_seen_the_row() {
             if !is_listed {
                 scene.table.remove(&parent);
             }
-            scene.leases.0.delete(&key(&parent));
+            scene.leases.inner().delete(&key(&parent));
             // Finished rows are scanned every 300 s.
             sleep(secs(300)).await;
             scene.put("b");
