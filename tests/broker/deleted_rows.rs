@@ -27,7 +27,7 @@ fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-fn stream_key() -> LeaseKey {
+pub fn stream_key() -> LeaseKey {
     LeaseKey::stream(None, STREAM)
 }
 
@@ -47,7 +47,7 @@ pub async fn edit_pause(table: &Table, edit: Edit<Value>) -> Result<(), StoreErr
 }
 
 /// Deletes the rows of the stream and of all its shards.
-async fn empty_table(scene: &Scene) {
+pub async fn empty_table(scene: &Scene) {
     scene.stream.shards().iter().for_each(|shard| scene.table.delete(shard));
     scene.table.remove(&stream_key()).await.unwrap();
 }
@@ -489,9 +489,9 @@ async fn parent_that_has_finished_unseen_pauses_nothing() {
     );
 }
 
-/// The other stream keeps the run alive, so it sees the pause end with the stream's row.
+/// The other stream keeps the run alive, so it sees the end of the pause, which the operator repeats after the wipe.
 #[seeded::test]
-async fn wipe_after_a_completed_pause_starts_afresh() {
+async fn wipe_between_two_pauses_starts_afresh() {
     // With the second fault, the run repeats its release after the wipe.
     for release in [WriteFault::Pass, WriteFault::LoseReply(secs(1))] {
         let (scene, shard) = scene_with_record();
@@ -510,9 +510,29 @@ async fn wipe_after_a_completed_pause_starts_afresh() {
                 sleep(Duration::from_millis(100)).await;
             }
             empty_table(&scene).await;
+            edit_pause(&scene.table, Edit::Set(Value::text("paused"))).await.unwrap();
+            edit_pause(&scene.table, Edit::Remove).await.unwrap();
         };
         run_with(&broker, wipe).await.unwrap();
         assert_eq!(pause_in(&scene.table).await, None, "{release:?}");
         assert_eq!(scene.notes.all(), ["a", "a"], "{release:?}");
     }
+}
+
+/// The wipe deletes the pause too, so the run that the other stream keeps alive opens the stream again.
+#[seeded::test]
+async fn wipe_during_a_pause_pauses_again() {
+    let (scene, _) = scene_with_record();
+    let broker = Streams::new(&scene, 1).noting(&scene);
+    let wipe = async {
+        edit_pause(&scene.table, Edit::Set(Value::text("paused"))).await.unwrap();
+        sleep(secs(10)).await;
+        empty_table(&scene).await;
+    };
+    let warnings = Warnings::listen();
+    let _ = run_with(&broker, wipe).await;
+
+    assert!(warnings.text().contains("The stream is now paused"), "{}", warnings.text());
+    assert_eq!(pause_in(&scene.table).await, pause_of_run());
+    assert_eq!(scene.notes.all(), ["a"]);
 }

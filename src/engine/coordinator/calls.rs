@@ -153,3 +153,23 @@ impl StreamCalls {
         StoreError::new(StoreErrorKind::Unavailable, text(what, "DynamoDB")).into()
     }
 }
+
+/// Makes a call to the stream's service, and retries it after a transient error.
+pub(super) async fn call_source<T, F: Future<Output = Result<T, SourceError>>>(
+    context: &Context,
+    calls: &StreamCalls,
+    call: Call,
+    attempt: impl Fn() -> F,
+) -> Result<T, Problem> {
+    let on_error = |error: &SourceError| {
+        count_if_throttled(context, error);
+        error.is_transient()
+    };
+    calls.retry(call, attempt, on_error).await
+}
+
+pub(super) fn count_if_throttled(context: &Context, error: &SourceError) {
+    if error.kind() == SourceErrorKind::Throttled {
+        context.counters.throttled.add(1);
+    }
+}
