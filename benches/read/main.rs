@@ -173,6 +173,8 @@ fn reading(world: &World, handler: &str, namespace: &str) -> Builder {
         .env("LEASEHOLD_HANDLER", handler)
         .env("LEASEHOLD_START_AT", "trim_horizon")
         .env("LEASEHOLD_NAMESPACE", namespace)
+        // One function would refuse a change of its namespace.
+        .env("AWS_LAMBDA_FUNCTION_NAME", namespace)
         // The bare loop does not pace its reads either.
         .env("LEASEHOLD_PACE_READS", "false")
 }

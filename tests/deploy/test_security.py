@@ -1,6 +1,7 @@
 """What a stack's role can reach."""
 
 import itertools
+import json
 import unittest
 from fnmatch import fnmatchcase
 
@@ -40,10 +41,21 @@ class SharedResources(unittest.TestCase):
                 ]
                 self.assertEqual(reached, [own == other] * 3, (own, other))
 
+    def test_a_role_reaches_the_functions_row_of_its_stream_under_any_namespace(self) -> None:
+        streams = ["orders", "orders2", "refunds"]
+        for namespace, own in itertools.product(["", "pay"], streams):
+            rows = row_patterns(statement(Stack(Namespace=namespace, StreamName=own), "KeepTheLeases"))
+            self.assertEqual([name for name in streams if matches(f"@function:{name}:0a1b2c3d", rows)], [own])
+
+    def test_the_cargo_lambda_policy_has_the_rows_of_the_templates_role(self) -> None:
+        policy = json.loads((ROOT / "deploy/cargo-lambda/function-policy.json").read_text())
+        [of_table] = [it for it in policy["Statement"] if "dynamodb:UpdateItem" in it["Action"]]
+        self.assertEqual(row_patterns(of_table), row_patterns(statement(Stack(), "KeepTheLeases")))
+
     def test_the_rows_are_those_of_the_arns_whatever_stream_name_says(self) -> None:
         for labels, names in ("x", "abcde"), ("v,w,x,y,z", "a"), ("x,y", "abc"):
             stack = Stack(StreamName=labels, StreamArn=",".join(arn("kinesis", f"stream/{name}") for name in names))
-            expected = [key for name in names for key in (name, f"{name}:*")]
+            expected = [key for name in names for key in (name, f"{name}:*", f"@function:{name}:*")]
             self.assertEqual(row_patterns(statement(stack, "KeepTheLeases")), expected)
 
     def test_a_role_may_delete_its_own_window_state_and_no_lease(self) -> None:

@@ -45,7 +45,8 @@ class Template(unittest.TestCase):
                 self.assertEqual(statement(stack, "ReadTheChanges")["Resource"], f"{on}/stream/*")
                 described = dict(grants(stack.statements)).get("dynamodb:DescribeTable")
                 self.assertEqual(described, None if source.endswith(LABEL) else on)
-                self.assertEqual(row_patterns(statement(stack, "KeepTheLeases")), [key, f"{key}:*"])
+                rows = [key, f"{key}:*", f"@function:{name}@dynamodb:*"]
+                self.assertEqual(row_patterns(statement(stack, "KeepTheLeases")), rows)
                 self.assertEqual(row_patterns(statement(stack, "DeleteWindowState")), [f"{key}:window/*"])
                 objects = [f"{BUCKET}/leasehold/{key}/{end}" for end in ("shardId-*", "check")]
                 self.assertEqual(statement(stack, "StoreFailedBatches")["Resource"], objects)

@@ -180,7 +180,10 @@ async fn run_survives_a_rejected_signature_on_any_call() {
         producer.put(100).await;
         let refuse = |operation: &str, nth| {
             let error = Error::new(status, code, "The security token is not good");
-            let rule = Rule::on(operation).nth(nth).answer(error);
+            // A failure on the function's row would be ignored, and so prove nothing.
+            let needs_success =
+                |request: &serde_json::Value| !request.to_string().contains("@function:");
+            let rule = Rule::on(operation).matching(needs_success).nth(nth).answer(error);
             match operation {
                 "GetItem" | "BatchGetItem" | "UpdateItem" => world.dynamo_proxy.rule(rule),
                 _ => world.kinesis_proxy.rule(rule),

@@ -62,9 +62,14 @@ impl Scene {
     /// Asserts that the row has neither a checkpoint nor attempts.
     async fn assert_untouched(&self) {
         let rows = self.world.dynamo.rows(TABLE).await;
-        let (_, row) = rows.iter().find(|(key, _)| key.contains(':')).unwrap();
+        let (_, row) = rows.iter().find(|(key, _)| key.contains(":shardId-")).unwrap();
         assert!(!row.contains_key("checkpoint") && !row.contains_key("attempts"), "{row:?}");
     }
+}
+
+/// The settings of a further function with its own namespace. One function would refuse a change of its namespace.
+fn second_consumer(name: &str) -> [(&str, &str); 2] {
+    [("AWS_LAMBDA_FUNCTION_NAME", name), ("LEASEHOLD_NAMESPACE", name)]
 }
 
 async fn run(function: &Function) -> Result<Value, InvocationError> {
@@ -160,7 +165,7 @@ async fn only_lambda_targets_get_aggregates_whole_by_default() {
         ("set", ("LEASEHOLD_DEAGGREGATE", "true"), 2),
         ("lines", ("LEASEHOLD_HANDLER", "jsonl:-"), 2),
     ] {
-        let settings = [("LEASEHOLD_NAMESPACE", namespace), setting];
+        let settings = [&second_consumer(namespace)[..], &[setting]].concat();
         let function = scene.function(&scene.target.url(), &settings).await;
         assert_eq!(run(&function).await.unwrap()["records"], RECORDS + records, "{setting:?}");
     }
@@ -171,8 +176,7 @@ async fn non_json_reply_succeeds_unless_it_mentions_failures() {
     let scene = Scene::new().await;
     for (namespace, reply) in [("nan", r#"{"mean": NaN}"#), ("bytes", "OK")] {
         scene.answer(move |_| Reply::raw(reply));
-        let settings = [("LEASEHOLD_NAMESPACE", namespace)];
-        let function = scene.function(&scene.target.url(), &settings).await;
+        let function = scene.function(&scene.target.url(), &second_consumer(namespace)).await;
         assert_eq!(run(&function).await.unwrap()["records"], RECORDS, "{reply}");
     }
     scene

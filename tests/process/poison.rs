@@ -71,7 +71,7 @@ impl Scene {
 
     async fn row(&self) -> Row {
         let rows = self.world.dynamo.rows(TABLE).await;
-        rows.into_iter().find(|(key, _)| key.contains(':')).unwrap().1
+        rows.into_iter().find(|(key, _)| key.contains(":shardId-")).unwrap().1
     }
 
     async fn checkpoint(&self) -> Option<String> {

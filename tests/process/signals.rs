@@ -40,7 +40,7 @@ async fn function(world: &World, settings: &[(&str, &str)]) -> Function {
 /// The number of owned rows.
 async fn owned(world: &World) -> usize {
     let rows = world.dynamo.rows(TABLE).await;
-    assert_eq!(rows.len(), 3, "the stream's row and two shard rows");
+    assert_eq!(rows.len(), 4, "the function's row, the stream's row and two shard rows");
     rows.values().filter(|row| row.contains_key("lease_owner")).count()
 }
 

@@ -349,9 +349,10 @@ async fn a_disabled_stream_that_is_named_by_its_arn_needs_a_deployment_before_a_
     table.disable();
     service.enable("orders", 1);
     let error = changed_items(tool).await.unwrap_err();
-    assert!(error.contains("deploy its ARN in LEASEHOLD_STREAMS"), "{error}");
-    tool.fails("check", 5, "deploy its ARN in LEASEHOLD_STREAMS").await;
-    assert!(tool.ok("status").await.contains("deploy its ARN"));
+    let advice = "set LEASEHOLD_STREAMS (the stack's SourceTable) to its ARN";
+    assert!(error.contains(advice), "{error}");
+    tool.fails("check", 5, advice).await;
+    assert!(tool.ok("status").await.contains(advice));
     let [_, warning] = tool.run("reset --to trim_horizon", 0).await;
     assert!(warning.contains("is DISABLED, and this reset only moves within it"), "{warning}");
 }

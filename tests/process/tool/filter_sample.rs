@@ -155,11 +155,15 @@ async fn start_decides_whether_a_malformed_record_blocks_a_new_reader() {
     world.dynamo.put_row(TABLE, &key, [("since".to_owned(), since)].into()).await;
     assert_has(&check(&from(&later.to_string()), "", 0).await, &[is_before]);
 
+    // `latest` does not move a started shard (§checkpoint-wins).
+    assert_has(&check(&from("latest"), "", 2).await, &["would block its shard"]);
+
     // A tool that does not know the setting goes by the row.
     assert_has(&check(&filtering(&world), "", 2).await, &["would block its shard"]);
 
     // A reset overrides the setting.
     from("latest").ok("reset --to trim_horizon --apply --yes").await;
+    assert_has(&check(&from(&later.to_string()), "", 2).await, &["would block its shard"]);
     assert_has(&check(&from("latest"), "", 2).await, &["would block its shard"]);
 }
 

@@ -50,7 +50,9 @@ async fn one_reset_recovers_a_recreated_stream_without_loss() {
     assert!(plan.contains("skips nothing"), "{plan}");
     assert!(note.contains("without --unpark (`leasehold redrive --apply`"), "{note}");
     assert!(!note.contains("warning"), "a terminal would be asked: {note}");
-    let keys: Vec<_> = world.dynamo.rows(TABLE).await.into_keys().collect();
+    let mut keys: Vec<_> = world.dynamo.rows(TABLE).await.into_keys().collect();
+    // The function's row stays, and its next run overwrites it.
+    keys.retain(|key| !key.starts_with("@function:"));
     assert_eq!(keys, [STREAM.to_owned(), format!("{STREAM}:{SHARD}")]);
 
     let output = tempfile::NamedTempFile::new().unwrap();
