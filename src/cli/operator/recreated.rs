@@ -7,7 +7,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::moves::Move;
 use super::pause::Editor;
-use super::paused::{Pause, PauseState};
+use super::pause_state::{Pause, PauseState};
 use super::retry::retry;
 use super::survey::{Recreation, Survey};
 use super::table::RawTable;

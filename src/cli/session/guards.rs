@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 
 use super::{Needs, Session, TableStream};
 use crate::cli::operator::backfill::require_no_backfill;
-use crate::cli::operator::paused::PauseState;
+use crate::cli::operator::pause_state::PauseState;
 use crate::cli::operator::{Exit, ToolError, recreated};
 use crate::cli::output::hint::Hint;
 use crate::cli::output::text::progress;

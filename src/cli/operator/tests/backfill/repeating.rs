@@ -46,7 +46,7 @@ async fn a_restart_ends_the_old_backfill_before_it_looks_at_the_view() {
     assert!(after.covered_to.is_some() && after.covered_to == before.covered_to);
 
     orders.empty_view();
-    assert_eq!(orders.backfill().await.unwrap().pause, paused::PauseState::Paused);
+    assert_eq!(orders.backfill().await.unwrap().pause, pause_state::PauseState::Paused);
     pause::resume(&orders.site.context, false).await.unwrap();
     assert!(orders.is_exact().await);
 }

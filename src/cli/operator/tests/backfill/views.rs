@@ -10,7 +10,7 @@ async fn a_view_with_items_is_refused_before_the_pause() {
     let before = orders.row().await;
     assert_fails(orders.backfill().await, Exit::Refused, "the table counts has items");
     assert_fails(orders.restart().await, Exit::Refused, "nothing was changed");
-    assert_eq!(orders.site.survey().await.pause, paused::PauseState::Running);
+    assert_eq!(orders.site.survey().await.pause, pause_state::PauseState::Running);
     assert!(orders.row().await == before && orders.spool_files().is_empty());
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::cli::operator::effect::MoveEffect;
-use crate::cli::operator::paused::PauseState;
+use crate::cli::operator::pause_state::PauseState;
 use crate::cli::operator::reset;
 use crate::cli::operator::snapshot::Snapshot;
 use crate::lineage::Rows;

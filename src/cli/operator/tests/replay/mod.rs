@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::unpark::calls::{Calls, Event};
 use super::unpark::{FOREIGN, Mode, Setup, Shop, beside, by_key};
 use super::*;
-use crate::cli::operator::paused::PauseState;
+use crate::cli::operator::pause_state::PauseState;
 use crate::cli::operator::redrive::{
     HandlingSettings, Marking, Mode as RedriveMode, Redrive, RedriveSource, Rest, Selection,
     StoreAccess, Unconfirmed, wait_for_paused_stream,

@@ -108,6 +108,12 @@ impl PauseState {
         matches!(self, Self::Editing | Self::EditingPaused)
     }
 
+    /// Whether an operator has paused the stream, or a run has for a deleted row. Unlike the pause of an edit, such a
+    /// pause lasts until `resume`.
+    pub(super) fn is_paused_by_operator(self) -> bool {
+        matches!(self, Self::Paused | Self::EditingPaused)
+    }
+
     /// This state with an edit begun or ended. A requested pause is kept.
     pub(super) fn editing(self, is_editing: bool) -> Self {
         match (self, is_editing) {
