@@ -9,8 +9,8 @@ use super::bank::Bank;
 use super::receipts::{fixed, paying};
 use super::redrive::settings;
 use super::*;
-use crate::cli::operator::blockage::blocking_records;
 use crate::cli::operator::files::NewFile;
+use crate::cli::operator::next_records::blocking_records;
 use crate::cli::operator::redrive::{
     HandlingSettings, Marking, Mode, Redrive, RedriveSource, Selection, StoreAccess,
 };

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use super::bank::{Bank, COUNTS, Fault, increments, text};
 use super::redrive::{settings, totals};
 use super::*;
-use crate::cli::operator::blockage::blocking_records;
+use crate::cli::operator::next_records::blocking_records;
 use crate::cli::operator::redrive::{HandlingSettings, KeepGoing, Unconfirmed};
 use crate::cli::operator::skip::SkipStore;
 use crate::cli::operator::{clean, leases, pause, receipts, skip};

@@ -1,8 +1,8 @@
 //! §state-with-checkpoint: `reset`, `skip` and `clean` with tumbling windows.
 
 use super::*;
-use crate::cli::operator::blockage::blocking_records;
 use crate::cli::operator::clean::UNUSED_AFTER;
+use crate::cli::operator::next_records::blocking_records;
 use crate::cli::operator::skip::SkipStore;
 use crate::cli::operator::status::StreamStatus;
 use crate::cli::operator::tumbling::MovedBy;

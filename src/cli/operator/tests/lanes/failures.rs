@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::cli::operator::backlog::waiting_record;
-use crate::cli::operator::blockage::blocking_records;
+use crate::cli::operator::next_records::blocking_records;
 use crate::handler::{Handled, each};
 use crate::lease::OwnerId;
 use crate::lease::blocked::BlockedBy;

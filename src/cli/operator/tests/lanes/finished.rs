@@ -1,9 +1,9 @@
 //! The records that lanes have finished after the checkpoint, in `inspect` and in a reset's plan (§lane-positions).
 
 use super::*;
-use crate::cli::operator::blockage::next_records;
 use crate::cli::operator::effect;
 use crate::cli::operator::effect::MoveEffect::{self, Keeps, Replays, Skips};
+use crate::cli::operator::next_records::next_records;
 use crate::cli::operator::snapshot::Snapshot;
 use crate::cli::operator::tests::effects::at;
 use crate::record::Aggregate;

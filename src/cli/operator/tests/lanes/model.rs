@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 
 use super::*;
-use crate::cli::operator::blockage::blocking_records;
+use crate::cli::operator::next_records::blocking_records;
 use crate::cli::operator::skip::SkipStore;
 use crate::cli::operator::{leases, skip};
 use crate::destination::{AnyDestination, Destination, DestinationError, FailedBatch};
