@@ -193,8 +193,9 @@ async fn stored_rows_of_each_version_open_whole() {
         [&shards[..], &streams[..], &[table_shard]].concat()
     });
     let table = Table::new().await;
-    for version in (1..=13).chain(15..=18).map(|number| format!("v{number}")) {
-        for (name, item) in items(&format!("{version}/rows.json")) {
+    let files = (1..=13).chain(15..=18).map(|number| format!("v{number}/rows.json"));
+    for file in files.chain(["v19/pace-rows.json"].map(str::to_owned)) {
+        for (name, item) in items(&file) {
             let stored_key = table.put(item).await;
             if OTHER_ROWS.iter().any(|part| stored_key.contains(part)) {
                 continue;
@@ -210,7 +211,7 @@ async fn stored_rows_of_each_version_open_whole() {
             stored.retain(|attribute, _| !others.contains(&attribute.as_str()));
             // A pause may name its editor, which only the tool reads.
             stored.entry("paused".into()).and_modify(|paused| paused.clone_from(&opened["paused"]));
-            assert_eq!(opened, stored, "{version}: {name}");
+            assert_eq!(opened, stored, "{file}: {name}");
         }
     }
 }
