@@ -77,6 +77,10 @@ pub(super) async fn serve(state: Arc<Mutex<State>>) -> String {
     };
     let routes = Router::new()
         .route("/2015-03-31/functions/{name}/configuration", get(configuration))
+        // `check` makes these three calls.
+        .route("/2015-03-31/functions/{name}/invocations", post(StatusCode::NO_CONTENT))
+        .route("/2015-03-31/functions", get("{}"))
+        .route("/2015-03-31/event-source-mappings", get("{}"))
         .route("/", post(call));
     crate::tool::serve(routes).await
 }
