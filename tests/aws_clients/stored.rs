@@ -38,8 +38,16 @@ const NOT_IN_ROW: [&str; 9] = [
 ];
 
 /// The same for `StreamRow`.
-const NOT_IN_STREAM_ROW: [&str; 6] =
-    ["claimed_by", "claimed_until", "consumption", "filtered", "gap_at", "target_timeout_ms"];
+const NOT_IN_STREAM_ROW: [&str; 8] = [
+    "claimed_by",
+    "claimed_until",
+    "consumption",
+    "earlier_on_failure",
+    "filtered",
+    "gap_at",
+    "on_failure",
+    "target_timeout_ms",
+];
 
 /// Parts of the keys of rows that are neither a shard's nor a stream's. The Python tests open these too.
 const OTHER_ROWS: [&str; 4] = [":window/", ":receipt:", ":rewinds:", ":backfill"];
@@ -193,7 +201,7 @@ async fn stored_rows_of_each_version_open_whole() {
         [&shards[..], &streams[..], &[table_shard]].concat()
     });
     let table = Table::new().await;
-    let files = (1..=13).chain(15..=18).map(|number| format!("v{number}/rows.json"));
+    let files = (1..=13).chain(15..=19).map(|number| format!("v{number}/rows.json"));
     for file in files.chain(["v19/pace-rows.json"].map(str::to_owned)) {
         for (name, item) in items(&file) {
             let stored_key = table.put(item).await;
