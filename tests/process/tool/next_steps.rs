@@ -107,7 +107,9 @@ async fn error_of_a_run_names_a_deleted_row_once() {
     };
     let (outcome, ()) = tokio::join!(within("the run", run), deletion);
 
-    let message = outcome.unwrap_err().message;
+    // The summary is data, in which each failed shard has its error.
+    let error = outcome.unwrap_err().message;
+    let (message, _summary) = error.split_once("\nsummary: ").unwrap();
     assert_eq!(message.matches("was deleted from the lease table").count(), 1, "{message}");
     assert!(message.contains("Follow \"Deleted rows\""), "{message}");
 }
