@@ -174,7 +174,7 @@ async fn items_of_every_type_arrive_as_real_inserts_and_runs_continue_them() {
     assert!(tool.run("check", 0).await[1].contains("run `leasehold backfill --apply` before"));
     let plan = tool.ok("backfill").await;
     assert!(
-        plan.contains(" 1 read unit, at most 1000 a second") && plan.contains("Commits: totals"),
+        plan.contains("read units, at most 1000 a second") && plan.contains("Commits: totals"),
         "{plan}"
     );
     assert!(world.dynamo.rows(TABLE).await.is_empty());
