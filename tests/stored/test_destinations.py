@@ -1,4 +1,4 @@
-"""A reader of 0.6.0 gave up the record a to a bucket. With a queue in its place, it gave up b, which was then exported."""
+"""A reader of 0.6.0 gave up the record a to a bucket, and then b to a queue, which was exported."""
 
 import json
 import shutil

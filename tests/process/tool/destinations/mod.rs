@@ -43,6 +43,7 @@ impl Reader {
         };
         let mut fixture = Fixture::with_handler(1, handle).await;
         fixture.set("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", 0);
+        fixture.set("LEASEHOLD_TARGET_TIMEOUT_MS", 30_000);
         fixture.set_destination(destination);
         fixture.deploy().await;
         Self { fixture, handler }
