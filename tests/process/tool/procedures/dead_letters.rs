@@ -70,7 +70,9 @@ async fn release_the_keys(mut site: Site) {
 
     let Refusal { status, list, error } = follow_until_refused(&site).await;
     assert!(status.contains("PARKED") && !list.contains(WOULD_STOP), "{status}{list}");
-    let [pause, redrive, release, resume] = commands(&error)[..] else { panic!("{error}") };
+    // During a pause, a note before the help names `resume` too.
+    let (_, help) = error.split_once("help:").expect(&error);
+    let [pause, redrive, release, resume] = commands(help)[..] else { panic!("{error}") };
 
     assert_eq!([pause, resume], ["pause --wait", "resume"]);
 
