@@ -62,6 +62,8 @@ class Update:
         self.shell.run('aws --endpoint-url "$AWS_ENDPOINT_URL" s3 mb s3://orders-failed')
         # The other stack has the ready-made reader, which needs no edits.
         if self.stack == PAGES_STACK:
+            # The prebuilt binary has every feature, so SAM would find no changed resource without this edit.
+            self.shell.run("sed -i.old 's/Description: !Sub Starts a run/& again/' template.yaml")
             for command in manual.block_with(PAGE, "Cargo.toml"):
                 self.shell.run(command)
         # Without retries, the Python handler's bad orders are parked a minute sooner.
