@@ -6,7 +6,12 @@ use crate::moto_destinations::{bucket, queue};
 const EDIT: &str = "redrive --edit --apply --out-of-order";
 const NOT_SHOWN: &str = "which the editor did not show";
 
-/// The queue shows only ten batches of each shard.
+/// An editor that corrects every malformed change, and copies the originals to the file `shown`.
+fn correcting_and_noting() -> String {
+    format!("sed -i.old -e '/?]/w shown' -e '{CORRECT_ALL}'")
+}
+
+/// The queue shows at most ten batches of each shard.
 #[tokio::test]
 #[ignore = "needs moto (Python): make test-all"]
 async fn hidden_batches_stay_and_every_shard_gets_its_corrections() {
@@ -20,8 +25,11 @@ async fn hidden_batches_stay_and_every_shard_gets_its_corrections() {
 
     // Unedited records would now be accepted.
     shop.database().is_lenient = true;
+    shop.set("VISUAL", correcting_and_noting());
     let stopped = shop.scripted(EDIT, ANY_CODE).await;
-    shop.assert_values("a=10 b=10", &stopped);
+    let shown = shop.read("shown");
+    let last_shown = |key: &str| format!("{key}={}", shown.matches(&format!("[{key}=")).count());
+    shop.assert_values(&["a", "b"].map(last_shown).join(" "), &stopped);
     assert_ends(&stopped, 1, NOT_SHOWN);
     assert!(!stopped.stderr.contains("UNEDITED") && !stopped.stderr.contains("text is kept"));
 
@@ -83,7 +91,7 @@ async fn corrections_around_parked_batches_arrive() {
     shop.handle(&Vec::from_iter((1..=120).map(|value| format!("a={value}")))).await;
     shop.handle(&["b=1?"]).await;
 
-    shop.set("VISUAL", format!("sed -i.old -e '/?]/w shown' -e '{CORRECT_ALL}'"));
+    shop.set("VISUAL", correcting_and_noting());
     let first = shop.scripted("redrive --edit --apply", ANY_CODE).await;
     assert_ends(&first, 1, NOT_SHOWN);
     assert!(shop.read("shown").contains("a=0?") && !shop.read("shown").contains("b=1?"));

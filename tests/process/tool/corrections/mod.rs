@@ -79,7 +79,6 @@ impl Shop {
         let handler = move |event: Value| called.lock().unwrap().handle(&event);
         let mut fixture = Fixture::with_handler(shards, handler).await;
         set_page_size(&fixture.world, 1_000);
-        fixture.set("PATH", "/usr/bin:/bin");
         fixture.set("LEASEHOLD_BISECT_BATCH_ON_FUNCTION_ERROR", false);
         fixture.edit_with(CORRECT_ALL);
         Self { fixture, database }
