@@ -68,7 +68,8 @@ async fn slow_handler_is_named_and_the_suggested_lanes_repeat_nothing() {
     wait_for_field(&fixture, "pace").await;
 
     let status = fixture.scripted("status --json --exit-code", 6).await.json();
-    let problem = &status["problems"][0];
+    // The fixture's runs have another ARN than the function `reader`, which is a problem too.
+    let problem = status["problems"].as_array().unwrap().last().unwrap();
     let found = ["kind", "trend", "bottleneck", "parameters"].map(|field| &problem[field]);
     let expected = json!(["lag", "falling_behind", "handler", ["ParallelizationFactor=10"]]);
     assert_eq!(json!(found), expected, "{status:#}");

@@ -13,8 +13,8 @@ use super::{millis, secs};
 use crate::cli::commands::status::lag::bottleneck::Bottleneck;
 use crate::cli::commands::status::lag::trend::Trend;
 use crate::handler::{HandlerError, mark_done};
-use crate::lease::LeaseStore;
 use crate::lease::lanes::lane_of;
+use crate::lease::{LEASE_DURATION, LeaseStore};
 use crate::record::Aggregate;
 
 /// Enough for a shard to stay `BEHIND` for a minute after its remedy.
@@ -256,8 +256,9 @@ async fn earlier_call_needs_only_a_wait() {
 
     // This owner never renews its lease, as after a crash.
     scene.table.acquire(&scene.key(), &"crashed".into(), None, None).await.unwrap();
+    sleep(LEASE_DURATION + secs(2)).await;
     scene.deploy().await;
-    let seen = scene.status_after(60).await;
+    let seen = scene.status_after(40).await;
     assert_eq!(seen.diagnosis.bottleneck, Some(Bottleneck::EarlierCall), "{seen}");
     assert!(
         seen.text.contains("waits up to 1m") && seen.text.contains("Do not run release"),
@@ -265,7 +266,7 @@ async fn earlier_call_needs_only_a_wait() {
     );
     assert_no_parameter(&seen);
 
-    let later = scene.status_after(130).await;
+    let later = scene.status_after(150).await;
     assert_eq!(later.diagnosis.trend, Some(Trend::CatchingUp), "{later}");
     scene.assert_all_arrive_once().await;
 }
