@@ -1,6 +1,6 @@
 //! What a broker and a function's row remember of a table's stream (§deleted-row-pauses, §namespace-change-refused).
 
-use leasehold::lease::Edit;
+use leasehold::lease::{Change, Condition, Edit};
 
 use super::*;
 use crate::changed_namespace::tick_of;
@@ -19,8 +19,8 @@ fn warm_broker(scene: &Scene) -> Broker {
 }
 
 fn empty_table(scene: &Scene, shard: &str) {
-    scene.leases.0.delete(&key(shard));
-    scene.leases.0.delete(&LeaseKey::stream(None, STREAM));
+    scene.leases.inner().delete(&key(shard));
+    scene.leases.inner().delete(&LeaseKey::stream(None, STREAM));
 }
 
 /// Gives the table a new stream, which has the change "new".
