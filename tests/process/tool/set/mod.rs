@@ -28,9 +28,14 @@ wraps_fixture!(Stack);
 impl Stack {
     /// A reader of one shard, whose handler function returns a window's state, and fails on the key `x`.
     async fn start() -> Self {
-        let handler = |event: Value| match event["Records"][0]["kinesis"]["partitionKey"] == "x" {
-            true => Reply::function_error("KeyError", "quantity"),
-            false => Reply::ok(json!({ "state": { "seen": 1 } })),
+        let handler = |event: Value| {
+            if event["Records"][0]["kinesis"]["partitionKey"] == "x" {
+                Reply::function_error("KeyError", "quantity")
+            } else if event.get("window").is_some() {
+                Reply::ok(json!({ "state": { "seen": 1 } }))
+            } else {
+                Reply::ok(Value::Null)
+            }
         };
         let mut fixture = Fixture::with_handler(1, handler).await;
 
