@@ -25,15 +25,27 @@ async fn before_the_first_run_the_start_position_gives_the_lag() {
 }
 
 #[seeded::test]
-async fn a_stream_that_has_caught_up_has_no_backlog_until_its_runs_stay_away() {
+async fn a_stream_that_has_caught_up_has_the_lag_of_its_next_record() {
     let site = Site::new(2);
     site.put(0, "a");
     sleep(secs(3_600)).await;
     site.run(Position::TrimHorizon).await;
     assert_eq!(minutes(&site, 120, Position::TrimHorizon).await, None);
 
+    // The rows' times are beyond the limit by now, but no record waits.
     sleep(secs(300)).await;
-    assert_eq!(minutes(&site, 120, Position::TrimHorizon).await, Some(5));
+    assert_eq!(minutes(&site, 120, Position::TrimHorizon).await, None);
+
+    // The first shard has a checkpoint, and the second has never had a record.
+    for (shard, lag) in [(0, 5), (1, 10)] {
+        let site = Site::new(2);
+        site.put(0, "a");
+        site.run(Position::TrimHorizon).await;
+        sleep(secs(3_600)).await;
+        site.put(shard, "b");
+        sleep(secs(lag * 60)).await;
+        assert_eq!(minutes(&site, 120, Position::TrimHorizon).await, Some(lag));
+    }
 }
 
 #[seeded::test]
