@@ -255,7 +255,11 @@ class Changes(unittest.TestCase):
                 self.assertLessEqual(named.keys(), PARAMETERS.keys())
                 values = {name: value for name, value in named.items() if not PLACEHOLDER.fullmatch(value)}
                 # The pages add a limit only to a stack that has a destination.
-                Stack(**{"OnFailure": QUEUE} | values)
+                earlier = {"OnFailure": QUEUE}
+                # Only a Rust handler can do without a timeout.
+                if values.get("TargetTimeoutMs") == "":
+                    earlier |= {"HandlerSetting": "own", "TargetFunctionName": ""}
+                Stack(**earlier | values)
 
     def test_a_set_is_read_as_a_shell_passes_it(self):
         block = "```sh\nleasehold --function a set --wait A='b c' \\\n  D= &&\n  aws --e f=g\n```\n"
