@@ -30,6 +30,9 @@ async fn put_row(world: &World, checkpoint: &str, expiry: i64) {
     row["owner_notes"]["M"]["expiry"]["N"] = json!(expiry.to_string());
     row["lease_expiry"]["N"] = json!(expiry.to_string());
     row["checkpoint"]["S"] = json!(checkpoint);
+    row["resume"]["M"]["checkpoint"]["S"] = json!(checkpoint);
+    // A further note shows whether the earlier release still reads the notes that it knows.
+    row["owner_notes"]["M"]["polled"] = json!({ "N": "1" });
     row["checkpoint_at"]["N"] = json!((now_ms() - 1_200_000).to_string());
     world.dynamo.put_row(TABLE, &format!("{STREAM}:shardId-000000000000"), attributes(row)).await;
 }
@@ -47,6 +50,7 @@ async fn earlier_release_shows_and_continues_a_row_with_a_pace() {
     let output = wait::output(status).await;
     let status: Value = serde_json::from_slice(&output.stdout).expect("a status");
     assert_eq!(status["shards"][0]["state"], "held", "{status:#}");
+    assert_eq!(status["shards"][0]["polled"], true, "{status:#}");
     assert_eq!(status["problems"][0]["kind"], "lag", "{status:#}");
     assert!(!String::from_utf8_lossy(&output.stderr).contains("owner_notes"), "{output:?}");
 
