@@ -5,8 +5,10 @@ use leasehold_testkit::{child, wait};
 use super::*;
 
 /// Has the records c and d, which were given up with transactions.
-const KEPT: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/v19/kept-with-batch-end.jsonl");
+const KEPT: &str = include_str!("../../stored/v19/kept-with-batch-end.jsonl");
+
+/// The stream that the file names. The emulator has another account.
+const STORED_ARN: &str = "arn:aws:kinesis:us-east-1:123456789012:stream/orders";
 
 /// That release does not go by the batch's end, so it needs `--out-of-order`.
 #[tokio::test]
@@ -14,9 +16,12 @@ const KEPT: &str =
 async fn earlier_release_redrives_a_kept_file_that_has_its_batchs_end() {
     let world = processes::world(1).await;
     let folder = tempfile::tempdir().unwrap();
+    let kept = KEPT.replace(STORED_ARN, &world.kinesis.arn(STREAM));
+    std::fs::write(folder.path().join("kept"), kept).unwrap();
+
     let mut tool = child::command(old_binary("OLD_TOOL"));
     tool.envs(world.env(STREAM, TABLE)).current_dir(&folder);
-    tool.args(["redrive", "--from", KEPT, "--apply", "--out-of-order", "--unconfirmed", "apply"]);
+    tool.args(["redrive", "--from", "kept", "--apply", "--out-of-order", "--unconfirmed", "apply"]);
     tool.args(["--", "/bin/dd", "of=event"]);
     let output = wait::output(tool).await;
     assert!(output.status.success(), "{output:?}");
