@@ -77,6 +77,16 @@ async fn the_plan_respects_an_on_demand_maximum_and_admits_an_unknown_size() {
 }
 
 #[tokio::test]
+async fn the_plan_of_a_tiny_table_has_one_read_unit() {
+    let Orders { world, tool, .. } = &with_one_item().await;
+    world.dynamo_proxy.rule(Rule::on("DescribeTable").change_reply(|reply| {
+        reply["Table"]["ItemCount"] = json!(1);
+        reply["Table"]["TableSizeBytes"] = json!(400);
+    }));
+    assert_has(&tool.ok("backfill").await, [" 1 read unit, at most"]);
+}
+
+#[tokio::test]
 async fn an_empty_page_with_a_last_key_does_not_make_a_view_empty() {
     let Orders { world, tool, .. } = &with_one_item().await;
     for name in ["a", "b"] {
