@@ -268,7 +268,8 @@ async fn a_superseded_standby_ends_and_a_new_one_takes_its_place() {
         site.tick("owner", owner, with_standby);
         site.pass(TICK).await;
         let standby = site.tick("standby", OLD, with_standby);
-        site.pass(TICK).await;
+        // A claim that coincides with the standby's renewal is rejected, and only the next tick would take the place.
+        site.pass(TICK + secs(1)).await;
         assert_eq!(site.standby().await.unwrap(), "standby");
         site.tick("new-1", NEW, with_standby);
         site.pass(TAKE_OVER).await;
@@ -304,17 +305,18 @@ async fn runs_that_supersede_nothing_write_no_lease() {
     let mut site = Site::new(&["orders"]);
     site.tick("old", OLD, shipped);
     site.pass(TICK).await;
+    // The one write of a function's first run is that of the function's row (§namespace-change-refused).
     let others = [
-        site.tick("unchanged", OLD, shipped),
-        site.tick("other", OTHER_FUNCTION, shipped),
-        site.tick("recovery", NEW, |run| shipped(run).recover(true)),
-        plain(&site, "plain"),
+        (site.tick("unchanged", OLD, shipped), 0),
+        (site.tick("other", OTHER_FUNCTION, shipped), 1),
+        (site.tick("recovery", NEW, |run| shipped(run).recover(true)), 0),
+        (plain(&site, "plain"), 0),
     ];
     site.pass(TICK).await;
     site.assert_held(&[("old", SHARDS)]).await;
-    for other in others {
+    for (other, writes) in others {
         let summary = ended(other).await;
-        assert_eq!((summary.reason, summary.lease_writes), (Reason::NothingToTake, 0));
+        assert_eq!((summary.reason, summary.lease_writes), (Reason::NothingToTake, writes));
     }
 
     let mut site = Site::new(&["orders"]);
@@ -322,7 +324,7 @@ async fn runs_that_supersede_nothing_write_no_lease() {
     site.pass(TICK).await;
     let new = site.tick("new", NEW, shipped);
     site.pass(TICK).await;
-    assert_eq!(ended(new).await.lease_writes, 0);
+    assert_eq!(ended(new).await.lease_writes, 1);
 }
 
 #[seeded::test]
