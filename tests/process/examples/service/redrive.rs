@@ -8,6 +8,10 @@ use leasehold_testkit::wait::{until, within};
 
 use crate::processes::{BINARY, STREAM, TABLE, put, world};
 
+/// Tells a copy of this test binary that it is the tool's program. The tool's own variable would not do: if the tool
+/// failed to set it, each copy would run the test, and start a further tool.
+const IS_PROGRAM: &str = "IS_PROGRAM_OF_TEST";
+
 /// Redrives a file with the record `skipped` to `program`, while the stream has the record `live` and a free shard. The
 /// program must not take that shard. Returns the tool, which has ended.
 async fn redrive(options: &[&str], program: &Path, arguments: &[&str]) -> Function {
@@ -19,6 +23,7 @@ async fn redrive(options: &[&str], program: &Path, arguments: &[&str]) -> Functi
         .function(env!("CARGO_BIN_EXE_leasehold"), STREAM, TABLE)
         .envs(super::settings_in("examples/service/local.env"))
         .env("HEALTH_ADDRESS", "127.0.0.1:0")
+        .env(IS_PROGRAM, "1")
         .args(["redrive", "--from", file.path().to_str().unwrap(), "--apply", "--out-of-order"])
         .args(options.iter().copied())
         .args(["--", program.to_str().unwrap()])
@@ -53,7 +58,7 @@ async fn example_without_runtime_takes_no_shard_and_the_tool_names_the_option() 
 /// The tool restarts this test binary, which then acts as a program that builds its own broker.
 #[tokio::test]
 async fn serve_without_runtime_fails_without_a_panic() {
-    if std::env::var_os("_LEASEHOLD_HANDLE_BATCHES").is_some() {
+    if std::env::var_os(IS_PROGRAM).is_some() {
         let broker = |env: Environment| async move { env.broker(|_: Batch| async {}) };
         eprintln!("{}", within("the error", leasehold::lambda::serve(broker)).await.unwrap_err());
         std::process::exit(1);
@@ -72,7 +77,7 @@ async fn assert_asks_for_runtime(tool: Function) {
 /// The tool restarts this test binary, which then acts as a service that knows nothing of redrives.
 #[tokio::test]
 async fn services_run_is_refused_with_the_lines_to_add() {
-    if std::env::var_os("_LEASEHOLD_HANDLE_BATCHES").is_some() {
+    if std::env::var_os(IS_PROGRAM).is_some() {
         let env = Environment::load().await.unwrap();
         let broker = env.broker(|_: Batch| async {}).unwrap();
         eprintln!("{}", within("the refusal", broker.run(env.run())).await.unwrap_err());
