@@ -15,7 +15,9 @@ fn texts() -> Vec<(PathBuf, String)> {
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
-            if NOT_OURS.iter().any(|name| path.ends_with(name)) {
+            // The tool has a module named `target`.
+            let is_source = path.starts_with(root.join("src"));
+            if !is_source && NOT_OURS.iter().any(|name| path.ends_with(name)) {
                 continue;
             }
             if path.is_dir() {
