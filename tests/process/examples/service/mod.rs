@@ -128,7 +128,11 @@ async fn service_outlasts_a_pause() {
     let service = service(&world).spawn().await;
     assert!(service.printed("Paused").await, "{}", service.output());
     until("its metrics", async || health(&service).await.contains(r#""Records":0"#)).await;
-    world.dynamo.delete_row(TABLE, &key).await;
+
+    // Deleting the row would empty the table, and so pause the stream again.
+    let mut row = world.dynamo.row(TABLE, &key).await.unwrap();
+    row.remove("paused");
+    world.dynamo.put_row(TABLE, &key, row).await;
     assert_eq!(handled(&service, "one").await, ["one"]);
 }
 
