@@ -1,5 +1,6 @@
 """The gaps in MiniStack that our stack meets, and the probes that feed the journal and the log files."""
 
+import asyncio
 import functools
 import json
 import os
@@ -7,9 +8,11 @@ import threading
 import time
 import uuid
 from collections.abc import Callable
+from contextvars import ContextVar
 from datetime import datetime
 from pathlib import Path
 from typing import IO, Any
+from urllib.parse import parse_qs
 
 from ministack.core import iam_evaluator, lambda_runtime, responses
 from ministack.services import cloudwatch_logs, dynamodb_streams, eventbridge, iam, kinesis, lambda_svc, scheduler, sts
@@ -33,6 +36,32 @@ def patch(target: str, digest: str) -> Callable[[Function], Function]:
 
 
 # CloudFormation
+
+# These read a whole template, which takes a second on an idle machine. They touch only a stack that is idle, so a
+# thread may run them.
+SLOW_ACTIONS = {b"GetTemplateSummary", b"CreateChangeSet", b"UpdateStack"}
+# SAM's transform changes the process's environment meanwhile.
+ONE_SLOW_ACTION = asyncio.Lock()
+SERVER_LOOP: ContextVar[asyncio.AbstractEventLoop] = ContextVar("SERVER_LOOP")
+
+
+@patch("services.cloudformation:handle_request", "af2b98f8e97b")
+async def templates_in_a_thread(
+    original: Function, method: str, path: str, headers: Json, body: bytes, query: Json
+) -> Any:
+    """MiniStack answers nothing while it reads a template. On a busy machine, a run would lose its leases."""
+    SERVER_LOOP.set(asyncio.get_running_loop())
+    request = original(method, path, headers, body, query)
+    if SLOW_ACTIONS.isdisjoint(parse_qs(body).get(b"Action", [])):
+        return await request
+    async with ONE_SLOW_ACTION:
+        return await asyncio.to_thread(asyncio.run, request)
+
+
+@patch("services.cloudformation.stacks:_create_stack_task_in_region", "56e8e40df26f")
+def stacks_on_the_servers_loop(original: Function, *arguments: Any) -> None:
+    """The loop of the thread that has read the template would end before the stack's update."""
+    SERVER_LOOP.get().call_soon_threadsafe(original, *arguments)
 
 
 @patch("services.cloudformation.engine:_evaluate_conditions", "e7f9e29b6c01")
