@@ -12,6 +12,10 @@ use crate::processes::WHOLE_BATCHES;
 /// One batch, whose first five records together take longer than the timeout of 5 s.
 pub(super) const RECORDS: usize = 7;
 
+/// Marks the test's process as the program. If a variable of the tool did that, and the tool failed to set it, each
+/// process would run the test again and start another.
+const IS_PROGRAM: &str = "TEST_IS_THE_PROGRAM";
+
 /// Hangs at its first attempt at the sixth record. It blocks its runtime's only thread, as a synchronous client would.
 async fn handle(record: Record) {
     let mut handled = File::options().create(true).append(true).open("handled").unwrap();
@@ -28,7 +32,7 @@ async fn handle(record: Record) {
 
 /// Never returns in the process that the tool starts.
 pub(super) async fn serve_if_program() {
-    if std::env::var_os("_LEASEHOLD_HANDLE_BATCHES").is_some() {
+    if std::env::var_os(IS_PROGRAM).is_some() {
         let ended = leasehold::lambda::run(each(handle)).await;
         panic!("{ended:?}");
     }
@@ -40,6 +44,7 @@ pub(super) async fn assert_only_the_hang_is_retried(tool: &Tool, line: &str) -> 
     let test = std::thread::current().name().unwrap().to_owned();
     let mut command = tool.command(&format!("{line} --runtime --"));
     command.arg(std::env::current_exe().unwrap()).args([&test, "--exact", "--nocapture"]);
+    command.env(IS_PROGRAM, "1");
     command.current_dir(&directory).env("LEASEHOLD_TARGET_TIMEOUT_MS", "5000");
     // If a step does fail, the command must end.
     command.env("LEASEHOLD_MAXIMUM_RETRY_ATTEMPTS", "1").env("LEASEHOLD_ON_FAILURE", "discard");
