@@ -104,7 +104,10 @@ async fn check_fails_while_an_unreadable_record_would_block_its_shard() {
     wait::until("a blocked shard", is_blocked).await;
     final_output(&reader).await;
     let inspected = tool.run("inspect 0", 0).await.concat();
-    assert_has(&inspected, &["the filter cannot read a record.", "remove Filter, or run"]);
+    assert_has(
+        &inspected,
+        &["the filter cannot read a record.", "set --wait Filter=", "to save this record"],
+    );
 
     let folder = tempfile::tempdir().unwrap();
     tool.ok(&format!("skip 0 --output {}", folder.path().join("skipped").display())).await;
