@@ -119,6 +119,27 @@ async fn failure_is_shown_before_the_next_owners_first_renewal() {
     assert!(status.owner.is_some() && status.lane_failure.is_some() && status.error.is_none());
 }
 
+/// The run's error quotes the handler, and `status --exit-code` would pass it on to monitoring.
+#[seeded::test]
+async fn failure_that_ends_before_the_checkpoint_moves_leaves_no_error() {
+    let lanes = Lanes::new("orders", 10);
+    lanes.put_hot_key();
+    lanes.put("x", "bad");
+    assert!(!lanes.run(20).await);
+
+    let corrected = each(async |record: Record| {
+        sleep(secs(if record.data == "bad" { 1 } else { 15 })).await;
+        Ok::<(), HandlerError>(())
+    });
+    let look = async {
+        sleep(secs(10)).await;
+        let status = lanes.status().await;
+        assert!(status.lane_failure.is_none());
+        assert_eq!(status.error, None);
+    };
+    tokio::join!(lanes.run_with(lanes.subscription(), corrected, 60), look);
+}
+
 #[seeded::test]
 async fn failure_is_void_after_any_other_write() {
     let lanes = Lanes::new("orders", 10);
