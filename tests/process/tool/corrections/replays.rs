@@ -47,3 +47,17 @@ async fn replay_without_a_batch_says_that_no_shard_has_moved() {
     assert_ends(&replay, 0, "no shard is moved");
     assert_ends(&replay, 0, r#"follow "Replay" in docs/wrong-data.md"#);
 }
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn replay_after_an_earlier_rewind_says_that_no_shard_has_moved() {
+    let shop = Shop::giving_up_to(&bucket("corrections-rewound").await.arn, 1).await;
+    shop.put(&["a=1"]).await;
+    shop.give_all_up().await;
+    shop.scripted("pause", 0).await;
+    shop.scripted("reset --to trim_horizon --apply --yes", 0).await;
+
+    let replay = shop.scripted("redrive --apply --replay", ANY_CODE).await;
+    assert_ends(&replay, 0, "no shard was past the replay's start");
+    shop.assert_values("a=1", &replay);
+}

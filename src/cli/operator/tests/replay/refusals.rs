@@ -30,6 +30,14 @@ async fn start_that_expires_within_an_hour_is_refused() {
     assert_refused(&outage, "may have expired").await;
 }
 
+/// How many batches the advice leaves out with `--skip`, if it offers that.
+fn named_as_old(kind: ErrorKind) -> Option<usize> {
+    match kind {
+        ErrorKind::TooOldToReplay { batches } => Some(batches.len()),
+        _ => None,
+    }
+}
+
 /// `--skip` does not work with a FIFO queue.
 #[seeded::test]
 async fn expired_batches_are_named_if_later_ones_can_be_replayed() {
@@ -45,11 +53,30 @@ async fn expired_batches_are_named_if_later_ones_can_be_replayed() {
 
         let error = outage.replay().await.unwrap_err();
         assert!(error.failure.contains("may have expired"), "{error}");
-        let old = match error.kind {
-            ErrorKind::TooOldToReplay { batches } => Some(batches.len()),
-            _ => None,
+        assert_eq!(named_as_old(error.kind), named, "{store:?}");
+    }
+}
+
+/// A replay from such a batch would be refused too, so it must not be offered.
+#[seeded::test]
+async fn batch_that_expires_within_an_hour_counts_as_an_old_one() {
+    for (has_fresh_batch, named) in [(true, Some(2)), (false, None)] {
+        let outage = Outage::start(Store::Bucket, WITHOUT_PARKING).await;
+        outage.shop.while_reading(outage.overtake_tea()).await;
+        sleep(HOUR).await;
+        outage.shop.while_reading(outage.give_up(&["milk"])).await;
+        sleep(DAY - HOUR / 2).await;
+        let end = async {
+            if has_fresh_batch {
+                outage.give_up(&["rice"]).await;
+            }
+            outage.pause().await;
         };
-        assert_eq!(old, named, "{store:?}");
+        outage.shop.while_reading(end).await;
+
+        let error = outage.replay().await.unwrap_err();
+        assert!(error.failure.contains("may have expired"), "{error}");
+        assert_eq!(named_as_old(error.kind), named);
     }
 }
 
