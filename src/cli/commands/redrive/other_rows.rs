@@ -15,7 +15,7 @@ pub(super) fn warning(applier: &Applier<'_>) -> Result<Option<String>, ToolError
     let Applier { session, survey, from, target, .. } = *applier;
     let context = session.context()?;
     // A file keeps its batches, so their own reader can still get them.
-    if matches!(from, RedriveSource::File(_)) || session.has_rows_of_function(context) {
+    if matches!(from, RedriveSource::File(_)) {
         return Ok(None);
     }
 
@@ -25,9 +25,12 @@ pub(super) fn warning(applier: &Applier<'_>) -> Result<Option<String>, ToolError
         target.name()
     );
     let remedy = "name that reader in --function, and leave out --table and --namespace";
-    if session.is_held_by_other_function(survey) {
+    if session.are_rows_of_other_function(context, survey) {
         let text = format!("ANOTHER function reads {rows}, and this redrive {loss}");
         return Err(ToolError::new(Exit::Refused, text).help(format!("to redrive them, {remedy}")));
+    }
+    if session.has_rows_of_function(context) {
+        return Ok(None);
     }
     Ok(Some(format!(
         "go on only if this reader once read {rows}, or has replaced the one that did. If ANOTHER reader still does, \

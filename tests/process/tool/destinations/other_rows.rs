@@ -1,5 +1,7 @@
 //! A redrive with `--table` or `--namespace` leaves another reader's record in a shared queue (§redrive-own-records).
 
+use leasehold_testkit::function::Function;
+
 use super::*;
 use crate::moto_destinations::queue;
 use crate::processes::{final_output, holders, secs};
@@ -17,16 +19,21 @@ async fn beside_another_reader(queue: &str, setting: &str, value: &str) -> (Read
     (reader, record)
 }
 
+/// The runtime's stand-in gives this function another name than `reader`.
+async fn other_reader_with_a_lease(reader: &Reader, setting: &str, value: &str) -> Function {
+    let other = reader.reader(&[(setting, value)]).await;
+    let _ = other.runtime().queue(Invocation::default().within(secs(900)));
+    let table = if setting == "LEASEHOLD_TABLE" { value } else { TABLE };
+    let is_held = async || !holders(&reader.world.dynamo.rows(table).await).is_empty();
+    wait::until("the other reader's lease", is_held).await;
+    other
+}
+
 async fn record_stays(name: &str, option: &str, setting: &str, value: &str) {
     let (reader, record) = beside_another_reader(&queue(name).await.arn, setting, value).await;
     let redrive = format!("redrive {option} {value} {APPLY}");
 
-    // The runtime's stand-in gives its function another name than `reader`.
-    let other = reader.reader(&[(setting, value)]).await;
-    let _ = other.runtime().queue(Invocation::default().within(secs(900)));
-    let table = if option == "--table" { OTHER_TABLE } else { TABLE };
-    let is_held = async || !holders(&reader.world.dynamo.rows(table).await).is_empty();
-    wait::until("the other reader's lease", is_held).await;
+    let other = other_reader_with_a_lease(&reader, setting, value).await;
     for options in ["--yes", "--yes --handler jsonl:moved"] {
         let refusal = reader.scripted(&format!("{redrive} {options}"), 5).await.stderr;
         assert_has(&refusal, "ANOTHER function reads");
@@ -67,6 +74,25 @@ async fn variables_in_the_shell_also_say_whose_rows_are_meant() {
 
     let [_, error] = reader.tool.run(&format!("redrive --table {OTHER_TABLE} {APPLY}"), 5).await;
     assert_has(&error, "If ANOTHER reader still does");
+
+    let _other = other_reader_with_a_lease(&reader, "LEASEHOLD_TABLE", OTHER_TABLE).await;
+    let redrive = format!("redrive --table {OTHER_TABLE} {APPLY} --yes");
+    let [_, refusal] = reader.tool.run(&redrive, 5).await;
+    assert_has(&refusal, "ANOTHER function reads");
+    assert!(reader.applied().is_empty());
+    assert_has(&shared.bodies().await.concat(), OTHER_TABLE);
+}
+
+#[tokio::test]
+#[ignore = "needs moto (Python): make test-all"]
+async fn reader_whose_table_is_set_in_code_leaves_a_running_functions_record() {
+    let shared = queue("other-of-code").await;
+    let (mut reader, _) = beside_another_reader(&shared.arn, "LEASEHOLD_TABLE", OTHER_TABLE).await;
+    let _other = other_reader_with_a_lease(&reader, "LEASEHOLD_TABLE", OTHER_TABLE).await;
+    reader.unset("LEASEHOLD_TABLE");
+
+    let redrive = format!("redrive --table {OTHER_TABLE} {APPLY} --yes");
+    assert_has(&reader.scripted(&redrive, 5).await.stderr, "ANOTHER function reads");
     assert!(reader.applied().is_empty());
     assert_has(&shared.bodies().await.concat(), OTHER_TABLE);
 }
