@@ -57,7 +57,14 @@ async fn replay_after_an_earlier_rewind_says_that_no_shard_has_moved() {
     shop.scripted("pause", 0).await;
     shop.scripted("reset --to trim_horizon --apply --yes", 0).await;
 
-    let replay = shop.scripted("redrive --apply --replay", ANY_CODE).await;
+    // A shard stays in place if it has an unhandled record from before the replay's start, which is a minute before
+    // the batch's time.
+    let mut batch = shop.scripted("redrive --export -", 0).await.json();
+    let arrived_at = (SystemClock.wall() + secs(62)).to_string();
+    batch["KinesisBatchInfo"]["approximateArrivalOfFirstRecord"] = arrived_at.into();
+    std::fs::write(shop.path("later"), batch.to_string()).unwrap();
+
+    let replay = shop.scripted("redrive --from later --apply --replay", ANY_CODE).await;
     assert_ends(&replay, 0, "no shard was past the replay's start");
     shop.assert_values("a=1", &replay);
 }
