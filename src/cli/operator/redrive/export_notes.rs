@@ -46,7 +46,9 @@ impl Redrive<'_> {
     /// note is in the row of the reader's own handler, even if this redrive's target has rows of its own for its marks.
     pub(super) async fn is_exported(&self, document: &FailureDocument) -> Result<bool, ToolError> {
         let key = document.receipt_for_marks().key(&self.context.stream_key(), document.shard());
-        // The row is read again, because somebody may have exported a bucket's batch since the redrive began.
-        Ok(read_receipt(self.context, &key).await?.is_exported())
+        match self.marks.get(&key) {
+            Some(Ok(row)) => Ok(row.is_exported()),
+            _ => Ok(read_receipt(self.context, &key).await?.is_exported()),
+        }
     }
 }

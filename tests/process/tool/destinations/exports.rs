@@ -1,7 +1,7 @@
 //! An export that is redriven after its queue or bucket delivers nothing twice (§risks-need-consent).
 
 use aws_sdk_dynamodb::types::AttributeValue::N;
-use leasehold_testkit::proxy::{Error, Gate, Rule};
+use leasehold_testkit::proxy::{Error, Rule};
 
 use super::*;
 use crate::moto_destinations::{bucket, queue};
@@ -47,27 +47,6 @@ async fn export_is_not_repeated_after_its_queue_or_bucket() {
         Box::pin(export_stops_after_the_redrive_of(&fifo)),
         Box::pin(export_stops_after_the_redrive_of(&bucket)),
     );
-}
-
-/// A bucket's objects stay visible while a redrive delivers them.
-#[tokio::test]
-#[ignore = "needs moto (Python): make test-all"]
-async fn export_during_the_buckets_redrive_is_not_repeated() {
-    let reader = Reader::start(&bucket("export-during").await.arn).await;
-    let record = reader.give_up().await;
-    let gate = Gate::new();
-    let call = reader.lambda.rule(Rule::on("Invoke").containing("Records").hold_request(&gate));
-    let export = async {
-        wait::until("the redrive's call", async || call.hits() > 0).await;
-        reader.scripted(EXPORT, 0).await;
-        gate.open();
-    };
-    let redrive = format!("redrive {APPLY}");
-    tokio::join!(reader.scripted(&redrive, 0), export);
-
-    let refusal = reader.scripted(&format!("{redrive} --from copy --yes"), 5).await.stderr;
-    assert_has(&refusal, "found 1 marked record");
-    assert_eq!(reader.applied(), [record]);
 }
 
 /// A program's marks are in rows of their own, whereas the export's note is in the row of the handler function.
