@@ -44,9 +44,21 @@ class Templates(unittest.TestCase):
 class Deployed(OnTheEmulator):
     def test_the_stack_keeps_its_resources_and_positions(self):
         old = released(**UNSCHEDULED)
+        # Both stacks run this build, and the last release's role may not read the function's row.
+        self.aws.expected_denials.add("dynamodb:BatchGetItem")
         self.assert_delivers(self.apply("create", old), runs.put_records(self.aws, "before"))
         before = self.physical_ids(old)
+        self.assertEqual(self.function_rows(before["LeaseTable"]), [])
 
         outputs = self.apply("update", updated(old))
         self.assertLessEqual(before.items(), self.physical_ids(old).items())
+        # A real upgrade brings new code, and so a new process. The old one would not ask for the function's row again.
+        self.functions.update_function_code(
+            FunctionName=outputs["FunctionName"], S3Bucket="artifacts", S3Key="function.zip"
+        )
         self.assert_delivers(outputs, runs.put_records(self.aws, "after"))
+        self.assertEqual(len(self.function_rows(before["LeaseTable"])), 1)
+
+    def function_rows(self, table):
+        keys = (row["lease_key"]["S"] for row in self.aws.client("dynamodb").scan(TableName=table)["Items"])
+        return [key for key in keys if key.startswith("@function:")]
