@@ -233,6 +233,8 @@ class Project(Deployments):
             self.generate()
             earlier = rendered(release.read(PROJECT), PACKAGE)
             self.readme.with_name("template.yaml").write_text(earlier, "utf-8")
+            # The function is this build, and the last release's role may not read the function's row.
+            self.aws.expected_denials.add("dynamodb:BatchGetItem")
             self.shell.run(f"sam build && {self.deployment}")
             self.order_and_run(STACK)
             before = self.physical_ids()
