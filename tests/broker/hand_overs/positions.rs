@@ -1,12 +1,14 @@
 //! An owner believes the lanes' stored positions only if they cannot make it skip a record (§lane-positions).
 
+use std::collections::VecDeque;
+
 use leasehold::lease::{Change, Edit, Value};
 use leasehold::time::Clock;
 use leasehold::{Aggregate, Batch};
 
 use super::*;
-use crate::support::Table;
 use crate::support::scripted::Scripted;
+use crate::support::{Table, WriteFault};
 
 /// The payload on which [`Shard::block`] fails.
 const BAD: &str = "bad";
@@ -72,6 +74,17 @@ impl Shard {
         let idle = self.scene.broker().subscribe(lanes(4), |_: Batch| std::future::pending::<()>());
         tokio::time::timeout(secs(1), idle.run(self.scene.once())).await.unwrap_err();
         sleep(secs(11)).await;
+    }
+
+    /// Gives the next acquisitions these faults, one each. Returns the faults that are still to come.
+    fn fail_acquisitions(&self, faults: &[WriteFault]) -> Arc<Mutex<VecDeque<WriteFault>>> {
+        let faults = Arc::new(Mutex::new(VecDeque::from(faults.to_vec())));
+        let left = faults.clone();
+        self.scene.table.fail(move |_, change| match change.owner {
+            Edit::Set(_) => faults.lock().unwrap().pop_front().unwrap_or(WriteFault::Pass),
+            _ => WriteFault::Pass,
+        });
+        left
     }
 
     async fn edit_lanes(&self, member: &str, value: &str) {
@@ -285,6 +298,43 @@ async fn a_crash_in_the_first_call_keeps_them() {
     let shard = Shard::blocked().await;
     shard.crash().await;
     assert!(shard.finish(lanes(4)).await.len() < 40);
+}
+
+const LOST_REPLY: WriteFault = WriteFault::LoseReply(Duration::from_secs(1));
+
+/// The run acquires the shard again, and each acquisition raises the counter.
+#[seeded::test]
+async fn lost_replies_to_acquisitions_keep_them() {
+    for faults in [
+        &[LOST_REPLY][..],
+        &[LOST_REPLY, LOST_REPLY],
+        &[LOST_REPLY, WriteFault::Refuse, LOST_REPLY],
+    ] {
+        let shard = Shard::blocked().await;
+        let left = shard.fail_acquisitions(faults);
+        assert_eq!(shard.block(lanes(4)).await, [""; 0], "{faults:?}");
+        assert!(left.lock().unwrap().is_empty(), "{faults:?}");
+        assert!(shard.finish(lanes(4)).await.len() < 40, "{faults:?}");
+    }
+}
+
+/// The counter rises by two before the last acquisition, as it does with two lost replies.
+#[seeded::test]
+async fn a_lost_reply_revives_none_that_another_writer_has_voided() {
+    let shard = Shard::blocked().await;
+    let counter = shard.scene.table.row(&shard.id).await.counter.unwrap();
+    let left = shard.fail_acquisitions(&[WriteFault::Refuse, LOST_REPLY]);
+    let reset = async {
+        while left.lock().unwrap().len() == 2 {
+            sleep(millis(10)).await;
+        }
+        let reset = Change { counter: Edit::Set(counter + 1), ..Change::default() };
+        shard.scene.table.edit(&shard.id, reset).await;
+    };
+    let (handled, was_reset) =
+        tokio::join!(shard.block(lanes(4)), tokio::time::timeout(secs(40), reset));
+    assert!(was_reset.is_ok() && left.lock().unwrap().is_empty());
+    assert!(handled.len() > 60, "{handled:?}");
 }
 
 /// Recovery works in one lane, and cannot pass the failing record.
