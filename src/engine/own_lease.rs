@@ -34,7 +34,7 @@ impl OwnLease {
         }
     }
 
-    /// Whether `row` has named the run all the time since.
+    /// Whether `row` names the run, and no other owner can have come between.
     fn explains(&self, row: &Row, me: &OwnerId) -> bool {
         row.is_owned_by(me) && row.counter <= Some(self.last_counter)
     }
@@ -53,10 +53,10 @@ pub(super) fn earlier_expiry(
     }
 }
 
-/// How many of the last writes of `row` were acquisitions of this run that got no reply.
+/// How many of the last writes of `row` may have been acquisitions of this run that got no reply.
 ///
-/// A release of parked keys can pass for one of them, because it leaves the owner. That is harmless, since an owner also
-/// keeps its lanes' positions across it.
+/// A late renewal or a release of parked keys can pass for one of them, because both leave the owner. That is harmless,
+/// since an owner also keeps its lanes' positions across those.
 pub(super) fn unanswered_acquisitions(
     row: Option<&Row>,
     me: &OwnerId,

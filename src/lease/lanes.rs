@@ -1,7 +1,8 @@
 //! `lanes`: how far each lane of a shard is done beyond the checkpoint (§lane-positions).
 //!
 //! A lane's *position* says that every record which [`lane_of`] gives to that lane is done, up to and including it.
-//! Forgetting the positions only repeats records, so they are void after any write that does not store them again.
+//! Forgetting the positions only repeats records, so they are void after any write that does not store them again, apart
+//! from the next owner's acquisitions.
 
 use super::value::{Stored, map, member};
 use super::{Row, Value};
@@ -144,6 +145,13 @@ impl StoredLanes {
     /// owner may start before records that the last one never read.
     pub(crate) fn is_valid_after(&self, writes: u64, row: &Row) -> bool {
         row.checkpoint.is_some() && row.counter == Some(self.counter + writes)
+    }
+
+    /// Whether a run may still skip what they cover. Only the row's owner knows whether the writes since were its own
+    /// acquisitions.
+    #[cfg(feature = "cli")]
+    pub(crate) fn may_be_believed(&self, row: &Row) -> bool {
+        self.is_valid_after(0, row) || (row.checkpoint.is_some() && row.owner.is_some())
     }
 }
 

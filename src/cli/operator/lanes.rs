@@ -29,16 +29,6 @@ impl FinishedAhead<'_> {
         sequence > checkpoint && !partial.is_some_and(|partial| partial.covers(sequence, *user))
     }
 
-    /// Whether the lane of `record`'s key has finished a record after `sequence`.
-    pub(super) fn is_beyond(&self, record: &Record, sequence: &SequenceNumber) -> bool {
-        let sub_sequence = Some(u64::MAX);
-        self.positions.covers(&Record {
-            sequence: sequence.clone(),
-            sub_sequence,
-            ..record.clone()
-        })
-    }
-
     /// Whether they include `part`, which is the stream's record `whole` or one of its user records. The tool may unpack
     /// an aggregate that the reader did not, and the other way round.
     pub(super) fn include(&self, whole: &Record, part: &Record) -> bool {
@@ -76,6 +66,20 @@ impl Survey {
     pub(crate) fn shards_with_lanes_ahead(&self) -> Vec<&str> {
         let shards = self.shards.keys().map(String::as_str);
         shards.filter(|shard| self.finished_ahead(shard).is_some()).collect()
+    }
+
+    /// Whether the lane of `record`'s key has finished a record after `sequence`, which may not be handled again.
+    pub(super) fn is_lane_beyond(
+        &self,
+        shard: &str,
+        record: &Record,
+        sequence: &SequenceNumber,
+    ) -> bool {
+        let lanes = self.extras.get(shard).and_then(|extras| extras.lanes.as_ref());
+        let Some((lanes, row)) = lanes.zip(self.row(shard)) else { return false };
+        let last =
+            Record { sequence: sequence.clone(), sub_sequence: Some(u64::MAX), ..record.clone() };
+        lanes.may_be_believed(row) && lanes.positions.covers(&last)
     }
 
     /// Whether lanes have handled records although the shard's very first one is unfinished. The next owner repeats them.

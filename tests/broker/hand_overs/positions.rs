@@ -8,7 +8,7 @@ use leasehold::{Aggregate, Batch};
 
 use super::*;
 use crate::support::scripted::Scripted;
-use crate::support::{Table, WriteFault};
+use crate::support::{Table, WriteFault, is_acquisition};
 
 /// The payload on which [`Shard::block`] fails.
 const BAD: &str = "bad";
@@ -80,9 +80,9 @@ impl Shard {
     fn fail_acquisitions(&self, faults: &[WriteFault]) -> Arc<Mutex<VecDeque<WriteFault>>> {
         let faults = Arc::new(Mutex::new(VecDeque::from(faults.to_vec())));
         let left = faults.clone();
-        self.scene.table.fail(move |_, change| match change.owner {
-            Edit::Set(_) => faults.lock().unwrap().pop_front().unwrap_or(WriteFault::Pass),
-            _ => WriteFault::Pass,
+        self.scene.table.fail(move |_, change| match is_acquisition(change) {
+            true => faults.lock().unwrap().pop_front().unwrap_or(WriteFault::Pass),
+            false => WriteFault::Pass,
         });
         left
     }
@@ -318,23 +318,30 @@ async fn lost_replies_to_acquisitions_keep_them() {
     }
 }
 
-/// The counter rises by two before the last acquisition, as it does with two lost replies.
+/// Another writer resets the shard after the first acquisition has failed. The counter then rises as it does with two
+/// lost replies.
 #[seeded::test]
 async fn a_lost_reply_revives_none_that_another_writer_has_voided() {
-    let shard = Shard::blocked().await;
-    let counter = shard.scene.table.row(&shard.id).await.counter.unwrap();
-    let left = shard.fail_acquisitions(&[WriteFault::Refuse, LOST_REPLY]);
-    let reset = async {
-        while left.lock().unwrap().len() == 2 {
-            sleep(millis(10)).await;
-        }
-        let reset = Change { counter: Edit::Set(counter + 1), ..Change::default() };
-        shard.scene.table.edit(&shard.id, reset).await;
-    };
-    let (handled, was_reset) =
-        tokio::join!(shard.block(lanes(4)), tokio::time::timeout(secs(40), reset));
-    assert!(was_reset.is_ok() && left.lock().unwrap().is_empty());
-    assert!(handled.len() > 60, "{handled:?}");
+    for faults in [&[WriteFault::Refuse, LOST_REPLY][..], &[LOST_REPLY]] {
+        let shard = Shard::blocked().await;
+        let left = shard.fail_acquisitions(faults);
+        let reset = async {
+            while left.lock().unwrap().len() == faults.len() {
+                sleep(millis(10)).await;
+            }
+            let row = shard.scene.table.row(&shard.id).await;
+            let counter = Edit::Set(row.counter.unwrap() + 1);
+            let reset = Change { owner: Edit::Remove, counter, ..Change::default() };
+            match row.owner {
+                Some(_) => shard.scene.table.edit_held_row(&shard.id, reset).await,
+                None => shard.scene.table.edit(&shard.id, reset).await,
+            }
+        };
+        let (handled, was_reset) =
+            tokio::join!(shard.block(lanes(4)), tokio::time::timeout(secs(40), reset));
+        assert!(was_reset.is_ok() && left.lock().unwrap().is_empty(), "{faults:?}");
+        assert!(handled.len() > 60, "{faults:?}: {handled:?}");
+    }
 }
 
 /// Recovery works in one lane, and cannot pass the failing record.

@@ -127,7 +127,23 @@ async fn rewind_only_removes_the_positions_of_a_lagging_shard() {
 /// §redrive-not-overtaken. The checkpoint is at `a`, and only the lane of `b` has gone on.
 #[tokio::test]
 async fn redrive_stops_at_a_key_whose_lane_has_gone_on() {
+    assert_only_the_lagging_key_is_redriven(&Site::blocked().await).await;
+}
+
+/// The run that lost the reply still believes the positions, and acquires the shard again after the pause.
+#[tokio::test]
+async fn redrive_stops_there_after_an_acquisition_without_a_reply() {
     let site = Site::blocked().await;
+    let mut row = site.row().await;
+    let counter = number(&row, "lease_counter").unwrap() + 1;
+    row.insert("lease_counter".to_owned(), AttributeValue::N(counter.to_string()));
+    row.insert("lease_owner".to_owned(), AttributeValue::S("unanswered".to_owned()));
+    row.insert("lease_expiry".to_owned(), AttributeValue::N("1".to_owned()));
+    site.world.dynamo.put_row(TABLE, &format!("{STREAM}:{SHARD}"), row).await;
+    assert_only_the_lagging_key_is_redriven(&site).await;
+}
+
+async fn assert_only_the_lagging_key_is_redriven(site: &Site) {
     let tool = Tool::of(&site.world).with("LEASEHOLD_PARK_FAILING_KEYS", true);
     let tool = tool.with("LEASEHOLD_ON_FAILURE", "arn:aws:sqs:us-east-1:123456789012:unused");
     tool.ok("pause").await;
