@@ -55,7 +55,7 @@ pub(super) fn earlier_expiry(
 
 /// How many of the last writes of `row` may have been acquisitions of this run that got no reply.
 ///
-/// A late renewal or a release of parked keys can pass for one of them, because both leave the owner. That is harmless,
+/// A late renewal or a release of parked keys can pass for one of them, because both keep the owner. That is harmless,
 /// since an owner also keeps its lanes' positions across those.
 pub(super) fn unanswered_acquisitions(
     row: Option<&Row>,

@@ -68,7 +68,7 @@ impl Survey {
         shards.filter(|shard| self.finished_ahead(shard).is_some()).collect()
     }
 
-    /// Whether the lane of `record`'s key has finished a record after `sequence`, which may not be handled again.
+    /// Whether the lane of `record`'s key has finished a record after `sequence` that a run may still skip.
     pub(super) fn is_lane_beyond(
         &self,
         shard: &str,
