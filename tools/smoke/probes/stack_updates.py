@@ -5,6 +5,7 @@ They have a small stack of their own, because an update of the test's stack woul
 
 import functools
 import json
+import re
 from datetime import datetime
 from typing import Any
 
@@ -21,6 +22,8 @@ TAGS = [{"Key": "probe", "Value": "stays"}]
 FIRST_VALUES = {"Changed": "first", "Kept": "first", "Optional": "first", "Ruled": "first"}
 RULE = "Ruled cannot be second while Kept is first"
 UPDATE_SECONDS = 600
+QUOTED_REASONS = 5
+BEYOND_ASCII = "Müller"
 
 
 def template(role: str, code: dict[str, str]) -> dict[str, Any]:
@@ -36,7 +39,7 @@ def template(role: str, code: dict[str, str]) -> dict[str, Any]:
     }
     function = {
         "FunctionName": {"Ref": "AWS::StackName"},
-        "Runtime": "python3.13",
+        "Runtime": "python3.14",
         "Handler": "app.handler",
         "Role": role,
         "CodeUri": f"s3://{code['S3Bucket']}/{code['S3Key']}",
@@ -92,8 +95,28 @@ class SmallStack:
             found: dict[str, Any] = stack.describe(self.test.cloud, self.name)
             return None if found["StackStatus"].endswith("_IN_PROGRESS") else found
 
-        found = self.test.cloud.until(f"the stack {self.name}", settled, UPDATE_SECONDS, every=2)
-        expect(found["StackStatus"] == status, f"{found['StackStatus']}: {found.get('StackStatusReason')}")
+        try:
+            found = self.test.cloud.until(f"the stack {self.name}", settled, UPDATE_SECONDS, every=2)
+            expect(found["StackStatus"] == status, f"the stack is in the state {found['StackStatus']}")
+        except Unexpected as error:
+            # After a rollback, the stack's own description no longer has the reason.
+            raise Unexpected("; ".join([str(error), *self.reasons()[:QUOTED_REASONS]])) from error
+
+    def reasons(self) -> list[str]:
+        """The reasons in the events of the latest creation or update. The earliest is first, as it causes the others."""
+        reasons = []
+        for event in self.cloudformation.describe_stack_events(StackName=self.name)["StackEvents"]:
+            resource = event["LogicalResourceId"]
+            if resource == self.name and event["ResourceStatus"] in ("CREATE_IN_PROGRESS", "UPDATE_IN_PROGRESS"):
+                break
+            if reason := event.get("ResourceStatusReason"):
+                reasons.append(f"{resource}: {reason}")
+        return reasons[::-1]
+
+    def parameter(self, name: str) -> str:
+        parameters = stack.describe(self.test.cloud, self.name)["Parameters"]
+        [value] = (it["ParameterValue"] for it in parameters if it["ParameterKey"] == name)
+        return str(value)
 
     def function(self) -> dict[str, Any]:
         found: dict[str, Any] = self.functions.get_function_configuration(FunctionName=self.name)
@@ -117,20 +140,41 @@ def previous_template(test: Scenario) -> None:
     equal(stack.describe(test.cloud, small.name).get("Tags"), TAGS)
 
 
-def previous_values(test: Scenario) -> None:
+def previous_values(test: Scenario) -> str:
+    """AWS accepts the request and rolls the stack back, whereas an emulator refuses it. `set` reports both."""
+    small = small_stack(test)
     try:
-        small_stack(test).update(Ruled="second")
-    except ClientError as error:
+        small.update(Ruled="second")
+    except (ClientError, Unexpected) as error:
         if RULE not in str(error):
             raise
-    else:
-        raise Unexpected("the rule did not see the previous value of the other parameter")
+        equal(small.variables().get("Ruled"), "first")
+        if isinstance(error, ClientError):
+            return "the request was refused"
+        equal(stack.describe(test.cloud, small.name)["StackStatus"], "UPDATE_ROLLBACK_COMPLETE")
+        return "the stack was rolled back"
+    raise Unexpected("the rule did not see the previous value of the other parameter")
 
 
 def empty_value(test: Scenario) -> None:
     small = small_stack(test)
     small.update(Optional="")
     equal(small.variables().get("Optional"), None)
+
+
+def non_ascii_value(test: Scenario) -> str:
+    """Reports where CloudFormation turns a character into `?`. Only any other change of the value is a failure."""
+    small = small_stack(test)
+    small.update(Optional=BEYOND_ASCII)
+    seen = {"the parameter": small.parameter("Optional"), "the variable": small.variables().get("Optional", "")}
+    small.update(Changed="after a value beyond ASCII")
+    seen["the variable after UsePreviousValue"] = small.variables().get("Optional", "")
+
+    changed = {place: value for place, value in seen.items() if value != BEYOND_ASCII}
+    findings = ", ".join(f"{place} is {value!a}" for place, value in changed.items())
+    # There may be a question mark for each byte.
+    expect(all(re.fullmatch(r"M\?+ller", value) for value in changed.values()), findings)
+    return f"FINDING: {findings}" if changed else "the parameter and its variable are unchanged"
 
 
 def last_modified(test: Scenario) -> str:
@@ -158,5 +202,5 @@ def released_code(test: Scenario) -> None:
 
 
 # Not as decorators: `probe` has no annotations, and would erase their own.
-for function in previous_template, previous_values, empty_value, last_modified, released_code:
+for function in previous_template, previous_values, empty_value, non_ascii_value, last_modified, released_code:
     probe(function)
