@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Optional
 
 ROOT = Path(__file__).resolve().parent.parent
-GUIDE = ROOT / "docs/earlier-releases.md"
+GUIDE = ROOT / "docs/internals/earlier-releases.md"
 # The templates from which a user's can descend.
 STACK = "template.yaml"
 PROJECT = "examples/rust-handler/template/template.yaml"

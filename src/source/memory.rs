@@ -22,6 +22,8 @@ const ITERATOR_LIFE: Duration = Duration::from_secs(300);
 /// Shards split and merge, closed shards end, pages report their lag, iterators and records expire, and a time ahead of
 /// the stream's clock is rejected. Each shard has a hash key range, but accepts any record that is put into it. Clones
 /// share the same stream.
+///
+#[doc = include_str!("test_a_handler.md")]
 #[derive(Clone, Debug)]
 pub struct MemoryStream {
     name: StreamName,

@@ -92,8 +92,8 @@ class NewProject(unittest.TestCase):
 class Deletion(unittest.TestCase):
     def test_the_script_names_the_steps_that_turn_versioning_on(self):
         script = (ROOT / "examples/archive/delete_from.py").read_text("utf-8")
-        [title] = re.findall(r'"(.+)" in leasehold\S+ docs/earlier-releases.md', script)
-        page = (ROOT / "docs/earlier-releases.md").read_text("utf-8")
+        [title] = re.findall(r'"(.+)" in leasehold\S+ docs/internals/earlier-releases.md', script)
+        page = (ROOT / "docs/internals/earlier-releases.md").read_text("utf-8")
         section = page.partition(f"# {title}\n")[2].partition("\n#")[0]
         self.assertIn("turns on versioning", section)
 

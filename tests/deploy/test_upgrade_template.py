@@ -328,7 +328,7 @@ class Upgrade(InAProject):
     def test_a_small_stack_is_refused(self):
         heading = "From a project's small stack"
         self.assert_refused(SMALL, heading)
-        self.assertIn(f"# {heading}\n", (ROOT / "docs/earlier-releases.md").read_text("utf-8"))
+        self.assertIn(f"# {heading}\n", (ROOT / "docs/internals/earlier-releases.md").read_text("utf-8"))
 
     def test_a_later_release_is_refused(self):
         self.assert_refused(with_header("99.0.0"), "newer checkout")
