@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::emptied_table::{Noting, catch_up};
 use super::fixture::{self, ANY_CODE};
 use super::procedures::page::Section;
-use crate::processes::{TABLE, now_ms, secs};
+use crate::processes::{TABLE, now_ms};
 
 const NAMESPACE: &str = "LEASEHOLD_NAMESPACE";
 const REFUSAL: &str = "NAMESPACE has changed";
@@ -17,6 +17,12 @@ const REFUSAL: &str = "NAMESPACE has changed";
 async fn deployed(settings: &[(&str, &str)]) -> Noting {
     let mut site = Noting::start().await;
     settings.iter().for_each(|(name, value)| site.set(name, value));
+    deploy(&mut site).await;
+    site
+}
+
+/// Deploys the reader, and lets it make one run.
+pub(super) async fn deploy(site: &mut Noting) {
     site.deploy().await;
     let give_own_arn = |reply: &mut Value| {
         if reply.get("Environment").is_some() {
@@ -26,7 +32,6 @@ async fn deployed(settings: &[(&str, &str)]) -> Noting {
     };
     site.lambda.rule(Rule::on("GET").change_reply(give_own_arn));
     site.tick().await;
-    site
 }
 
 /// The error of a run in a new process, which must refuse the stream, and leave the table as it was.
@@ -40,7 +45,7 @@ async fn refused_run(site: &Noting) -> String {
 }
 
 /// The first command between backticks that follows these `words`.
-fn command_after<'a>(text: &'a str, words: &str) -> &'a str {
+pub(super) fn command_after<'a>(text: &'a str, words: &str) -> &'a str {
     let (_, rest) = text.split_once(words).unwrap_or_else(|| panic!("no {words:?} in {text}"));
     rest.split('`').nth(1).unwrap()
 }
@@ -131,22 +136,74 @@ async fn printed_reset_names_one_of_several_streams() {
     site.tick().await;
 }
 
-#[tokio::test]
-async fn no_run_fails_during_the_manuals_change() {
-    let mut site = deployed(&[]).await;
-    let commands = Section::of("deploy", "Change the namespace or the table").commands();
-    let [before @ .., set] = &commands[..] else { panic!("{commands:?}") };
-    assert_eq!(set, "set Namespace=NEW --wait");
-    for command in before {
-        site.agreeing(command, 0).await;
-    }
-
-    site.set(NAMESPACE, "NEW");
-    // The reset's `latest` is the next whole second.
-    tokio::time::sleep(secs(2)).await;
-    site.put_record("after", "{}").await;
+/// Types a section's commands for a reader that has handled one record. A record arrives before each command, and a run
+/// follows it. Returns how many of those runs were refused.
+async fn follow(site: &mut Noting, heading: &str) -> usize {
+    site.put_record("handled", "{}").await;
     site.tick().await;
-    assert_eq!(site.take_handled(), ["after"]);
+    assert_eq!(site.take_handled(), ["handled"]);
+
+    let mut records = Vec::new();
+    let mut refusals = 0;
+    for command in Section::of("deploy", heading).commands() {
+        let record = records.len().to_string();
+        site.put_before_latest([&record]).await;
+        records.push(record);
+        // These tests have no stack, so they change the variable themselves.
+        match command.strip_prefix("set Namespace=").map(|rest| rest.trim_end_matches(" --wait")) {
+            Some("") => site.unset(NAMESPACE),
+            Some(namespace) => site.set(NAMESPACE, namespace),
+            None => drop(site.agreeing(&command, 0).await),
+        }
+        if let Err(error) = catch_up(&site.reader(&[]).await).await {
+            assert!(error.message.contains(REFUSAL), "{error}");
+            refusals += 1;
+        }
+    }
+    assert_eq!(site.take_handled(), records);
+    site.scripted("status --exit-code", 0).await;
+    refusals
+}
+
+#[tokio::test]
+async fn manuals_change_neither_loses_nor_repeats_a_record() {
+    let change = async |settings: &[(&str, &str)]| {
+        let mut site = deployed(settings).await;
+        assert_eq!(follow(&mut site, "Change the namespace or the table").await, 0);
+        assert_eq!(site.variable(NAMESPACE), Some("NEW"));
+    };
+    let from_horizon = [(NAMESPACE, "live"), ("LEASEHOLD_START_AT", "trim_horizon")];
+    tokio::join!(Box::pin(change(&[])), Box::pin(change(&from_horizon)));
+}
+
+#[tokio::test]
+async fn manuals_removal_neither_loses_nor_repeats_a_record() {
+    let mut site = deployed(&[(NAMESPACE, "live")]).await;
+    assert_eq!(follow(&mut site, "Remove the namespace").await, 1);
+    assert_eq!(site.variable(NAMESPACE), None);
+}
+
+#[tokio::test]
+async fn restore_asks_about_another_namespace_and_refuses_another_stream() {
+    let site = deployed(&[]).await;
+    site.scripted("positions --output old.json", 0).await;
+    let restore = "reset --namespace pay --restore old.json --apply";
+
+    let rows = site.world.dynamo.rows(TABLE).await;
+    let asked = site.scripted(restore, 5).await.stderr;
+    assert!(asked.contains("ANOTHER namespace, those of \"orders\""), "{asked}");
+    site.world.kinesis.create_stream("refunds", 1).await;
+    let error = site.scripted(&format!("{restore} --yes --stream refunds"), 5).await.error();
+    assert!(error.contains("not of pay/refunds"), "{error}");
+
+    let mut saved: Value = serde_json::from_str(&site.read("old.json")).unwrap();
+    saved["stream_created_at"] = (now_ms() - 3_600_000).into();
+    std::fs::write(site.path("earlier.json"), saved.to_string()).unwrap();
+    let of_earlier_stream = restore.replace("old.json", "earlier.json --yes");
+    assert!(site.scripted(&of_earlier_stream, 5).await.error().contains("was recreated"));
+    assert_eq!(site.world.dynamo.rows(TABLE).await, rows);
+
+    site.scripted(&format!("{restore} --yes"), 0).await;
 }
 
 #[tokio::test]
