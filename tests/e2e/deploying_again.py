@@ -233,8 +233,8 @@ class Project(Deployments):
             self.generate()
             earlier = rendered(release.read(PROJECT), PACKAGE)
             self.readme.with_name("template.yaml").write_text(earlier, "utf-8")
-            # The function is this build, and the last release's role may not read the function's row.
-            self.aws.expected_denials.add("dynamodb:BatchGetItem")
+            # The function is this build, and the last release's role may not look for other lease tables.
+            self.aws.expected_denials.add("dynamodb:ListTables")
             self.shell.run(f"sam build && {self.deployment}")
             self.order_and_run(STACK)
             before = self.physical_ids()
@@ -246,6 +246,7 @@ class Project(Deployments):
             self.assertIn("Merged", self.shell.run(command("docs/upgrading.md", "upgrade_template.py")))
             for step in manual.block_with("docs/upgrading.md", "cargo update"):
                 self.shell.run(step)
+            self.aws.expect_no_more_denials()
             self.assertEqual(self.physical_ids(), before)
             self.order_and_run(STACK)
             self.assertEqual(self.sold(), 2)

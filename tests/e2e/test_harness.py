@@ -258,6 +258,12 @@ class Failures(WithFolder):
             self.call_without_permission(emulator)
             with self.assertRaisesRegex(EmulatorError, "the role empty denied dynamodb:ListTables"):
                 emulator.check()
+            emulator.expected_denials.add("dynamodb:ListTables")
+            emulator.expect_no_more_denials()
+            emulator.check()
+            emulator.client("lambda").invoke(FunctionName="empty")
+            with self.assertRaisesRegex(EmulatorError, "the role empty denied dynamodb:ListTables"):
+                emulator.check()
             emulator.journal.path.unlink()
 
             emulator.step("fail")

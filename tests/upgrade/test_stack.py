@@ -44,21 +44,18 @@ class Templates(unittest.TestCase):
 class Deployed(OnTheEmulator):
     def test_the_stack_keeps_its_resources_and_positions(self):
         old = released(**UNSCHEDULED)
-        # Both stacks run this build, and the last release's role may not read the function's row.
-        self.aws.expected_denials.add("dynamodb:BatchGetItem")
+        # Both stacks run this build, and the last release's role may not look for other lease tables.
+        self.aws.expected_denials.add("dynamodb:ListTables")
         self.assert_delivers(self.apply("create", old), runs.put_records(self.aws, "before"))
         before = self.physical_ids(old)
-        self.assertEqual(self.function_rows(before["LeaseTable"]), [])
 
-        outputs = self.apply("update", updated(old))
+        # Only a stream that has never been opened makes the reader search again.
+        outputs = self.apply("update", Stack(old.name, **kept(old) | {"StreamName": "orders,refunds"}))
+        self.aws.expect_no_more_denials()
         self.assertLessEqual(before.items(), self.physical_ids(old).items())
-        # A real upgrade brings new code, and so a new process. The old one would not ask for the function's row again.
+        # A real upgrade brings new code, and so a new process.
         self.functions.update_function_code(
             FunctionName=outputs["FunctionName"], S3Bucket="artifacts", S3Key="function.zip"
         )
         self.assert_delivers(outputs, runs.put_records(self.aws, "after"))
-        self.assertEqual(len(self.function_rows(before["LeaseTable"])), 1)
-
-    def function_rows(self, table):
-        keys = (row["lease_key"]["S"] for row in self.aws.client("dynamodb").scan(TableName=table)["Items"])
-        return [key for key in keys if key.startswith("@function:")]
+        self.assertIn("dynamodb:ListTables", {call["action"] for call in self.aws.journal.entries("allowed")})

@@ -105,6 +105,8 @@ class Emulator:
         self.refused: list[str] = []
         # Actions that a test makes a role deny on purpose, such as `kinesis:GetRecords`.
         self.expected_denials: set[str] = set()
+        # How many of the journal's first denials were expected at their time.
+        self._excused_denials = 0
         self._name = name
         self._step = ""
         self._started_at = time.monotonic()
@@ -208,11 +210,19 @@ class Emulator:
         """Fails if the emulator has ended, a role has denied a call, or a client has tried to leave the machine."""
         if self._server.process.poll() is not None:
             raise failure_of(self._server)
-        if denied := [call for call in self.journal.entries("denied") if call["action"] not in self.expected_denials]:
+        recent = self.journal.entries("denied")[self._excused_denials :]
+        if denied := [call for call in recent if call["action"] not in self.expected_denials]:
             calls = (f"the role {call['role']} denied {call['action']} on {call['resource']}" for call in denied)
-            raise EmulatorError("\n".join(calls))
+            raise EmulatorError("\n".join(dict.fromkeys(calls)))
         if self.refused:
             raise EmulatorError(f"a client ignored the emulator's endpoint, and was refused: {self.refused[0]}")
+
+    def expect_no_more_denials(self) -> None:
+        """From now on, `check` fails for any denied call, even if the same call was expected to be denied before."""
+        denials = len(self.journal.entries("denied"))
+        self.check()
+        self._excused_denials = denials
+        self.expected_denials.clear()
 
     def outputs(self, stack: str) -> dict[str, str]:
         [described] = self.client("cloudformation").describe_stacks(StackName=stack)["Stacks"]

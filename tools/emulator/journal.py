@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-# allowed, denied: role, action, resource. Each distinct call is recorded once.
+# allowed, denied: role, action, resource. Each distinct call that is allowed is recorded once.
 # invoked: function, event. An invocation by a schedule or a rule.
 # started: function, pid. A process of a function with a `provided` runtime.
 Kind = Literal["allowed", "denied", "invoked", "started"]

@@ -136,8 +136,16 @@ def requests_count_as_tls(original: Function, source_ip: str, _: bool) -> None:
 
 
 @functools.cache
+def record_allowed_call(role: str, action: str, resource: str) -> None:
+    JOURNAL.record("allowed", role=role, action=action, resource=resource)
+
+
 def record_call(role: str, action: str, resource: str, is_allowed: bool) -> None:
-    JOURNAL.record("allowed" if is_allowed else "denied", role=role, action=action, resource=resource)
+    """Every denial is recorded, because a test may expect one only for a while."""
+    if is_allowed:
+        record_allowed_call(role, action, resource)
+    else:
+        JOURNAL.record("denied", role=role, action=action, resource=resource)
 
 
 @patch("core.iam_evaluator:enforce", "c2d86da4a5c7")
