@@ -9,6 +9,7 @@ mod kinesis_source;
 mod lease_faults;
 mod lease_reads;
 mod lease_store;
+mod other_tables;
 mod proxy_replies;
 mod stored;
 #[cfg(all(feature = "test-util", feature = "dynamodb-lease"))]

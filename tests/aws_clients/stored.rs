@@ -38,11 +38,12 @@ const NOT_IN_ROW: [&str; 9] = [
 ];
 
 /// The same for `StreamRow`.
-const NOT_IN_STREAM_ROW: [&str; 8] = [
+const NOT_IN_STREAM_ROW: [&str; 9] = [
     "claimed_by",
     "claimed_until",
     "consumption",
     "earlier_on_failure",
+    "feeds",
     "filtered",
     "gap_at",
     "on_failure",
@@ -201,7 +202,7 @@ async fn stored_rows_of_each_version_open_whole() {
         [&shards[..], &streams[..], &[table_shard]].concat()
     });
     let table = Table::new().await;
-    let files = (1..=13).chain(15..=19).map(|number| format!("v{number}/rows.json"));
+    let files = (1..=13).chain(15..=20).map(|number| format!("v{number}/rows.json"));
     for file in files.chain(["v19/pace-rows.json"].map(str::to_owned)) {
         for (name, item) in items(&file) {
             let stored_key = table.put(item).await;

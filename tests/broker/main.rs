@@ -26,6 +26,7 @@ mod migration;
 mod no_warnings;
 mod opening_errors;
 mod operator;
+mod other_table;
 mod panics;
 mod positions;
 mod replies;

@@ -71,7 +71,7 @@ class NewProject(unittest.TestCase):
         added = grants(stack.statements) - grants(
             deployed(project.stack(SOURCE, NAME), TransactionTables="").statements
         )
-        self.assertEqual(added, {("s3:PutObject", f"{folder}/shardId-*"), ("s3:PutObject", f"{folder}/check")})
+        self.assertEqual(added, {("s3:PutObject", f"{folder}/shardId-*")})
 
     def test_only_parts_expire(self):
         expiring = [rule for rule in lifecycle_rules() if {"ExpirationInDays", "ExpirationDate"} & set(rule)]

@@ -30,6 +30,10 @@ class Deployed(unittest.TestCase):
 
 
 class Role(Deployed):
+    def setUp(self):
+        super().setUp()
+        self.aws.create_other_lease_table()
+
     def assert_exact(self, stack, earlier_calls=frozenset()):
         """Each call is allowed, and each grant is used: by the binary, or by Lambda on its behalf."""
         run, granted = self.succeeds(stack), grants(stack.statements)
@@ -41,13 +45,13 @@ class Role(Deployed):
         failed_ticks = function["EventInvokeConfig"]["DestinationConfig"]["OnFailure"]["Destination"]
         report = "events:PutEvents" if "Failures" in stack.resources else "sqs:SendMessage"
         calls = run.calls | earlier_calls | {("logs:CreateLogStream", logs), ("logs:PutLogEvents", logs), (report, failed_ticks)}
-        # `leasehold check` tries this key with the function's role.
-        calls |= {(action, on) for action, on in granted if action == "s3:PutObject" and on.endswith("/check")}
         if function["Tracing"] == "Active":
             calls |= {("xray:PutTraceSegments", "*"), ("xray:PutTelemetryRecords", "*")}
-        # Only an object's key may be matched by a wildcard.
-        prefixes = [pattern for _, pattern in granted if pattern.startswith("arn:aws:s3:::failed/leasehold/")]
-        used = {(action, next((p for p in prefixes if fnmatchcase(on, p)), on)) for action, on in calls}
+        # Only an object's key and the name of another lease table may be matched by a wildcard.
+        patterns = [pattern for _, pattern in granted if pattern.startswith("arn:aws:s3:::failed/leasehold/")]
+        patterns.append(arn("dynamodb", "table/*-LeaseTable*"))
+        used = {(action, on if (action, on) in granted else next((p for p in patterns if fnmatchcase(on, p)), on))
+                for action, on in calls}
         self.assertEqual(used, granted)
 
     def giving_up(self, to, **given):

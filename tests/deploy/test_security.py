@@ -47,6 +47,25 @@ class SharedResources(unittest.TestCase):
             rows = row_patterns(statement(Stack(Namespace=namespace, StreamName=own), "KeepTheLeases"))
             self.assertEqual([name for name in streams if matches(f"@function:{name}:0a1b2c3d", rows)], [own])
 
+    def test_a_role_may_list_tables_and_read_only_its_streams_own_rows_in_other_lease_tables(self) -> None:
+        arns = ",".join(arn("kinesis", f"stream/{name}") for name in "abcde")
+        for given, keys in [
+            ({}, ["orders"]),
+            ({"StreamName": "a,b,c,d,e"}, list("abcde")),
+            ({"StreamName": "x", "StreamArn": arns}, list("abcde")),
+            ({"StreamName": "a,b", "Namespace": "app", "ExistingLeaseTable": "old"}, ["app/a", "app/b"]),
+        ]:
+            stack = Stack(**given)
+            search = [statement(stack, sid) for sid in ("ListTheTables", "FindEarlierCheckpoints")]
+            expected = {("dynamodb:ListTables", "*"), ("dynamodb:GetItem", arn("dynamodb", "table/*-LeaseTable*"))}
+            self.assertEqual(grants(search), expected)
+            self.assertEqual(row_patterns(search[1]), keys)
+
+    def test_the_key_that_check_tries_needs_no_grant_of_its_own(self) -> None:
+        objects = statement(Stack(OnFailure=BUCKET), "StoreFailedBatches")["Resource"]
+        self.assertEqual(objects, [f"{BUCKET}/leasehold/orders/shardId-*"])
+        self.assertTrue(matches(f"{BUCKET}/leasehold/orders/shardId-check", objects))
+
     def test_the_cargo_lambda_policy_has_the_rows_of_the_templates_role(self) -> None:
         policy = json.loads((ROOT / "deploy/cargo-lambda/function-policy.json").read_text())
         [of_table] = [it for it in policy["Statement"] if "dynamodb:UpdateItem" in it["Action"]]

@@ -48,7 +48,8 @@ class Template(unittest.TestCase):
                 rows = [key, f"{key}:*", f"@function:{name}@dynamodb:*"]
                 self.assertEqual(row_patterns(statement(stack, "KeepTheLeases")), rows)
                 self.assertEqual(row_patterns(statement(stack, "DeleteWindowState")), [f"{key}:window/*"])
-                objects = [f"{BUCKET}/leasehold/{key}/{end}" for end in ("shardId-*", "check")]
+                self.assertEqual(row_patterns(statement(stack, "FindEarlierCheckpoints")), [key])
+                objects = [f"{BUCKET}/leasehold/{key}/shardId-*"]
                 self.assertEqual(statement(stack, "StoreFailedBatches")["Resource"], objects)
                 self.assertIn(f'"Stream", "{name}@dynamodb"]', stack.resources["Dashboard"]["DashboardBody"])
 
@@ -137,21 +138,18 @@ class Function(unittest.TestCase):
         """Runs a stack, and checks that each call is allowed and each grant used."""
         stack = of_table(StartAt="trim_horizon", **given)
         self.create_table(stack.environment["LEASEHOLD_TABLE"], "lease_key")
+        self.aws.create_other_lease_table()
         run = self.aws.invoke(stack.environment)
         self.assertEqual(run.result.get("reason"), "caught_up", run.result)
 
         keys = row_patterns(statement(stack, "KeepTheLeases"))
         self.assertEqual({next((key for key in keys if fnmatchcase(row, key)), row) for row in run.rows}, set(keys))
-        # Lambda uses the first two for the function, and `leasehold check` the key `check`.
-        granted = {
-            (action, on)
-            for action, on in grants(stack.statements)
-            if not action.startswith(("logs:", "events:")) and not on.endswith("/check")
-        }
+        # Lambda uses these two services for the function.
+        granted = {grant for grant in grants(stack.statements) if not grant[0].startswith(("logs:", "events:"))}
         used = {
             next((it for it in granted if it[0] == action and fnmatchcase(on, it[1])), (action, on))
-            for action, on in run.calls
-        }
+            for action, on in run.calls - granted
+        } | (run.calls & granted)
         self.assertEqual(used, granted)
         return stack, run
 

@@ -41,18 +41,19 @@ def statements(name, account=ACCOUNT, region=REGION):
 class CargoLambda(Scenario):
     maxDiff = None
 
-    def test_the_policies_are_the_templates_without_failed_ticks(self):
+    def test_the_policies_are_the_templates_without_failed_ticks_and_the_search(self):
         names = {
             "arn:live-FunctionLogs": stack.arn("logs", f"log-group:/aws/lambda/{READER}:*"),
             "arn:live-Function": stack.arn("lambda", f"function:{READER}"),
         }
+        left_out = "ReportFailedTicks", "SetUndeliveredTicksAside", "ListTheTables", "FindEarlierCheckpoints"
         for prefix, resource in ("function", "FunctionRole"), ("schedule", "TickRole"):
             role = TEMPLATE.resources[resource]
             trust = statements(f"{prefix}-trust", stack.ACCOUNT, stack.REGION)
             self.assertEqual(trust, role["AssumeRolePolicyDocument"]["Statement"])
             expected = []
             for statement in role["Policies"][0]["PolicyDocument"]["Statement"]:
-                if statement["Sid"] not in ("ReportFailedTicks", "SetUndeliveredTicksAside"):
+                if statement["Sid"] not in left_out:
                     [arn] = stack.listed(statement["Resource"])
                     expected.append(statement | {"Resource": names.get(arn, arn)})
             self.assertEqual(statements(f"{prefix}-policy", stack.ACCOUNT, stack.REGION), expected)
@@ -63,6 +64,8 @@ class CargoLambda(Scenario):
         with self.emulator("cargo-lambda") as emulator:
             emulator.environment = prebuilt.copy_checkout(emulator.folder / "checkout", emulator.environment)
             orders.prepare_stream(emulator)
+            # The page's policy does not let the reader look for other lease tables, and it must read all the same.
+            emulator.expected_denials.add("dynamodb:ListTables")
 
             emulator.step("deploy the function, and schedule it")
             self.run_signed_in(emulator, *build, *deploy, *schedule)

@@ -63,7 +63,11 @@ async fn idle_run_makes_only_the_expected_calls() {
             "one a second and shard: {source:?} in {seconds} s"
         );
 
-        let table = world.dynamo_proxy.counts();
+        let mut table = world.dynamo_proxy.counts();
+        // Only a first opening looks for other lease tables. The call times out after 3 s.
+        let listings = table.remove("ListTables").unwrap_or_default();
+        let expected = if is_first { 1..=1 + seconds / 3 } else { 0..=0 };
+        assert!(expected.contains(&listings), "{listings} listings of tables in {seconds} s");
         assert!(table.keys().eq(["BatchGetItem", "GetItem", "UpdateItem"]), "{table:?}");
         assert!(table["GetItem"] <= seconds + 2 + lost, "one a second: {table:?} in {seconds} s");
         assert!(applied(Kind::Release) <= SHARDS + lost, "one release for each lease");

@@ -32,6 +32,7 @@ mod left_calls;
 mod many_invalid;
 mod next_steps;
 mod other_reader;
+mod other_table;
 mod outage;
 mod overtaken;
 mod owed;
