@@ -21,7 +21,7 @@ pub struct InvalidTime(TimeError);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum TimeError {
-    #[error("give {0}a time (RFC 3339, as 2026-01-31T12:00:00Z, or epoch seconds or milliseconds)")]
+    #[error("give {0}a time (RFC 3339, such as 2026-01-31T12:00:00Z)")]
     Unrecognized(&'static str),
     #[error(
         "the time zone is missing: write {0} for UTC, or replace the Z with an offset such as +02:00"

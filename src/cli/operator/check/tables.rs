@@ -16,8 +16,8 @@ const DESCRIBE: &str = "dynamodb:DescribeTable";
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) probes: Vec<Probe>,
-    /// One for each of the handler's tables that could not be described. Runs work without that call.
-    pub(crate) warnings: Vec<String>,
+    /// Each of the handler's tables that could not be described, and why. Runs work without that call.
+    pub(crate) undescribed: Vec<(String, ToolError)>,
 }
 
 /// `variables` are the function's.
@@ -39,10 +39,7 @@ pub(crate) async fn describe(
                 let resource = format!("table {table}");
                 findings.probes.push(Probe { action: DESCRIBE, resource, access: Access::Allowed });
             }
-            Err(error) => findings.warnings.push(format!(
-                "{error}; runs work without that call, but Puts to the table may then take no turns, so that \
-                 shards that put the same item cancel each other's transactions"
-            )),
+            Err(error) => findings.undescribed.push((table.clone(), error)),
         }
     }
 
