@@ -12,6 +12,11 @@ def read(name):
     return (ROOT / name).read_text("utf-8")
 
 
+def actions(*texts: str) -> set[str]:
+    """The IAM actions that these texts name."""
+    return set(re.findall(r"`([a-z0-9]+:[A-Z]\w+)`", " ".join(texts)))
+
+
 class Copied(unittest.TestCase):
     def test_the_pages_ask_for_a_cargo_lambda_that_links_for_arm64(self):
         """Versions before 1.9.2 reject an argument that Rust 1.100 gives the linker."""
@@ -107,6 +112,14 @@ class Runbook(unittest.TestCase):
         self.assertRegex(steps, r"roll back before the new consumer has caught up.*the first move's start time")
         for name in "migration", "leaving":
             self.assertIn("[see whether to delete results](windows.md#migrating)", read(f"docs/guides/{name}.md"))
+
+    def test_the_health_check_has_the_permissions_that_the_reference_asks_for(self):
+        reference = section("reference/tool.md", "Permissions")
+        [of_every_command] = re.findall(r"\A.+?\. ", reference, re.S)
+        of_status = re.findall(r"^\| (?:`status`|`--function`,.*?) \| (.+)", reference, re.M)
+        self.assertEqual(len(of_status), 2)
+        listed = re.findall(r"^ *\|.+", section("operations.md", "The health check"), re.M)
+        self.assertEqual(actions(*listed), actions(of_every_command, *of_status))
 
     def test_each_receive_is_a_long_poll(self):
         """A short poll may miss a lone message."""

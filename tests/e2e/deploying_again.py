@@ -183,7 +183,7 @@ class Project(Deployments):
             self.shell.run(f"{GIT} init --quiet && {GIT} add . && {GIT} commit -m Good")
             self.shell.run(f"sam build && {self.deployment} Timeout=600 MemorySize=256")
             section = (ROOT / "docs/operations.md").read_text("utf-8").partition("# Roll back\n")[2].partition("\n#")[0]
-            with_sam = " && ".join(re.findall(r"`(sam .+?)`", section))
+            with_sam = production.for_stack(" && ".join(re.findall(r"`(sam .+?)`", section)), STACK)
             with_cargo_lambda = command(self.readme, "cargo lambda deploy")
 
             self.aws.step("release and roll back with SAM")

@@ -9,7 +9,10 @@ from emulator import ACCOUNT, ROOT, manual
 
 PAGE = "docs/production.md"
 PAGES_ACCOUNT = "111122223333"
-PAGES_STACK = "order-counts"
+PAGES_STACK = "orders-reader"
+# The stacks of the two tutorials.
+RUST_STACK = "order-counts"
+PYTHON_STACK = "counts-reader"
 BAD_ORDER = '{"product":"tea","quantity":"two"}'
 COMMANDS = [command for block in manual.blocks((ROOT / PAGE).read_text("utf-8")) for command in block]
 ALWAYS, ADDS, OVERWRITES, RETRY_LIMIT, PROTECTION = filter(manual.assignments, COMMANDS)
@@ -49,7 +52,7 @@ class Update:
         self.aws.step(f"{self.stack}: go to production while orders arrive")
         self.test.assertEqual(self.totals(), self.expected)
         # Only the Rust handler reports a bad order as invalid, so that the reader gives it up without a limit.
-        limit = [] if self.stack == PAGES_STACK else [RETRY_LIMIT]
+        limit = [] if self.stack == RUST_STACK else [RETRY_LIMIT]
         self.change(ALWAYS, ADDS, *limit, PROTECTION)
 
         self.test.assertEqual(self.aws.outputs(self.stack), self.outputs)
@@ -61,11 +64,11 @@ class Update:
     def park_in_a_bucket(self):
         self.shell.run('aws --endpoint-url "$AWS_ENDPOINT_URL" s3 mb s3://orders-failed')
         # The other stack has the ready-made reader, which needs no edits.
-        if self.stack == PAGES_STACK:
+        if self.stack == RUST_STACK:
             # The prebuilt binary has every feature, so SAM would find no changed resource without this edit.
             self.shell.run("sed -i.old 's/Description: !Sub Starts a run/& again/' template.yaml")
             for command in manual.block_with(PAGE, "Cargo.toml"):
-                self.shell.run(command)
+                self.shell.run(for_stack(command, self.stack))
         # Without retries, the Python handler's bad orders are parked a minute sooner.
         self.change(f"{OVERWRITES} MaximumRetryAttempts=0")
 

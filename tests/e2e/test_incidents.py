@@ -61,9 +61,8 @@ class Incidents(Scenario):
     def raise_and_lower_the_timeout(self) -> None:
         """After no step may the reader's value be below the function's timeout."""
         self.aws.step("raise and lower the handler's timeout")
-        section = "handlers#the-handlers-timeout"
         old_owner = self.aws.wait_for("a held shard", self.owner, poll_seconds=REPEAT_SECONDS)
-        [raising] = self.operator.take(section, through="TargetTimeoutMs")
+        [raising] = self.operator.take("handlers#raise-the-timeout")
         of_the_reader, of_the_handler = map(manual.Step, raising.command.split(" && "))
         self.operator.type(of_the_reader)
         self.assertEqual(self.timeouts(), {"reader": 60, "handler": 30})
@@ -71,6 +70,7 @@ class Incidents(Scenario):
         self.operator.type(of_the_handler)
         self.assertEqual(self.timeouts(), {"reader": 60, "handler": 60})
 
+        section = "handlers#lower-the-timeout"
         self.operator.follow(section, through="update-function-configuration")
         self.assertEqual(self.timeouts(), {"reader": 60, "handler": 30})
         self.operator.follow(section)

@@ -30,7 +30,7 @@ class PythonTutorial(Tutorial):
         build, *on_aws = page.pop("Deploy it to AWS")
         self.assertIn("make build", build.command)
         shell = self.deploy_and_repair(page, on_aws)
-        stack = production.Update(self, shell, "counts-reader", totals={"coffee": 5, "tea": 6})
+        stack = production.Update(self, shell, production.PYTHON_STACK, totals={"coffee": 5, "tea": 6})
         stack.keep_a_copy("python-counts")
         runbook = Runbook(self, stack)
         runbook.follow_before_production()

@@ -57,7 +57,7 @@ class RustTutorial(Tutorial):
         shell = self.deploy_and_repair(page, on_aws=page.pop("Deploy it to AWS"))
         self.assert_the_deployed_reader_had_the_redrive()
 
-        stack = production.Update(self, shell, "order-counts", totals={"coffee": 5, "tea": 7})
+        stack = production.Update(self, shell, production.RUST_STACK, totals={"coffee": 5, "tea": 7})
         runbook = Runbook(self, stack)
         runbook.follow_before_production()
         stack.change_while_orders_arrive()

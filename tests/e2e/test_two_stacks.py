@@ -91,7 +91,7 @@ class TwoStacks(Scenario):
         commands = "\n".join(manual.block_with("docs/production.md", "set-alarm-state"))
         # Only a change of state sends a notice, so the second test must not choose the alarm that is still firing.
         for count in 1, 2:
-            emulator.run(commands.replace("order-counts", orders.STREAM_STACK))
+            emulator.run(commands)
             raised = emulator.client("cloudwatch").describe_alarms(StateValue="ALARM")["MetricAlarms"]
             self.assertEqual([alarm["StateReason"] for alarm in raised].count("test"), count)
 

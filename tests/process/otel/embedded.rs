@@ -140,14 +140,18 @@ async fn guides_subscriber_serves_the_runbooks_query_and_the_timeline() {
     let log = function.stdout();
     let blocked = log.lines().find(|line| line.contains("shard_blocked")).unwrap();
     let blocked: Value = serde_json::from_str(blocked).unwrap();
-    let mut runbook = include_str!("../../../docs/operations.md").lines();
-    let filter = runbook.find(|line| line.starts_with("filter level in")).unwrap();
-    assert!(filter.contains(blocked["level"].as_str().unwrap()), "{blocked}");
-    for field in runbook.next().unwrap().strip_prefix("| fields @timestamp, ").unwrap().split(", ")
-    {
-        // As the guide says.
-        let value = if field == "shard" { &blocked["span"][field] } else { &blocked[field] };
-        assert!(value.is_string(), "{field}: {blocked}");
+    let runbook = include_str!("../../../docs/operations.md");
+    let queries = Vec::from_iter(runbook.split("filter level in").skip(1));
+    assert!(!queries.is_empty(), "the runbook has no query for warnings");
+    for query in queries {
+        let mut lines = query.lines().map(str::trim);
+        assert!(lines.next().unwrap().contains(blocked["level"].as_str().unwrap()), "{blocked}");
+        let fields = lines.next().unwrap().strip_prefix("| fields @timestamp, ").unwrap();
+        for field in fields.split(", ") {
+            // As the guide says.
+            let value = if field == "shard" { &blocked["span"][field] } else { &blocked[field] };
+            assert!(value.is_string(), "{field}: {blocked}");
+        }
     }
 
     let picture = crate::timeline::picture(&log, &[]);

@@ -39,7 +39,7 @@ async fn check_notes_each_paused_stream() {
 async fn documented_guard_passes_only_without_a_pause() {
     let page = include_str!("../../../docs/reference/tool.md");
     let guard = page.lines().find(|line| line.contains("status --json | jq")).unwrap();
-    let guard = guard.strip_prefix("leasehold --function order-counts").unwrap();
+    let guard = guard.strip_prefix("leasehold --function orders-reader").unwrap();
     let exit_code = async |tool: &Tool| {
         let mut shell = child::command("sh");
         shell.envs(tool.0.clone());

@@ -44,7 +44,7 @@ async fn poison_record_is_repaired_as_printed() {
 
 /// The command that has this `word` in a step of the section on an outage.
 fn outage_step(number: u32, word: &str) -> String {
-    let section = Section::of("repairs", "An outage with a retry or age limit");
+    let section = Section::of("operations", "An outage with a retry or age limit");
     let mut commands = section.whole_step(number).commands().into_iter();
     commands.find(|command| command.contains(word)).expect(word)
 }
@@ -70,10 +70,10 @@ async fn repair_outage(destination: String, has_transactions: bool, option: &str
     stack.agreeing(&outage_step(1, "pause"), 0).await;
     let refusal = stack.agreeing("redrive --apply", 5).await.stderr;
     assert_eq!(stack.stored().await, "a=2 (1)");
-    let redrive = outage_step(3, option);
+    let redrive = outage_step(4, option);
     assert_eq!(suggested(&refusal, option), redrive);
     stack.agreeing(&redrive, 0).await;
-    stack.agreeing(&outage_step(4, "resume"), 0).await;
+    stack.agreeing(&outage_step(5, "resume"), 0).await;
 
     stack.tick().await;
     assert_healthy(&stack).await;
@@ -108,8 +108,8 @@ async fn outage_with_parked_keys_is_repaired_as_printed() {
         assert_has(&stack.scripted("status", 0).await.text(), "PARKED");
 
         stack.agreeing(&outage_step(1, "pause"), 0).await;
-        stack.agreeing(&outage_step(3, "--unpark"), 0).await;
-        stack.agreeing(&outage_step(4, "resume"), 0).await;
+        stack.agreeing(&outage_step(4, "--unpark"), 0).await;
+        stack.agreeing(&outage_step(5, "resume"), 0).await;
 
         stack.write("b", 2).await;
         stack.tick().await;

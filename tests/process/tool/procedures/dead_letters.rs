@@ -7,7 +7,7 @@ use super::listing::waiting_records;
 use super::new_stream::commands;
 use super::outage::{command_of_step, redrives};
 use super::overtaken::drop_or_correct_waiting_records;
-use super::page::{Section, command_in};
+use super::page::Section;
 use super::parked::{assert_has, parking_in};
 use super::redrives::give_up_old_values;
 use super::site::Site;
@@ -25,14 +25,20 @@ struct Refusal {
     error: String,
 }
 
-/// The command in the row of the table for malformed records that ends with these `words`.
-fn command_of_row(words: &str) -> String {
-    command_in(section().code_after(words)).expect(words)
+/// The commands that show the problem, and that list the records.
+fn status_and_list() -> [String; 2] {
+    section().passage("```console", "\n2. ").commands().try_into().unwrap()
+}
+
+/// The command of the case for malformed records that begins with these `words`.
+fn command_of_case(words: &str) -> String {
+    let [command] = section().whole_step(3).passage(words, "- **").commands().try_into().unwrap();
+    command
 }
 
 /// Types the section's commands for parked keys. For valid records, the section leads to the steps for an outage.
 async fn follow_until_refused(site: &Site) -> Refusal {
-    let [status, list] = section().commands().try_into().unwrap();
+    let [status, list] = status_and_list();
     let status = site.agreeing(&status, 0).await.stdout;
     assert_has(&status, &["A REDRIVE"]);
 
@@ -40,7 +46,7 @@ async fn follow_until_refused(site: &Site) -> Refusal {
     let is_malformed =
         waiting_records(&list).iter().any(|record| record.payload.contains(r#""bad":true"#));
     let redrive = if is_malformed {
-        command_of_row("[wait too](repairs.md#parked-keys).")
+        command_of_case("`status` says `PARKED`.")
     } else {
         section().assert_says("follow [An outage with a retry or age limit]");
         site.agreeing(&command_of_step(1), 0).await;
@@ -48,7 +54,7 @@ async fn follow_until_refused(site: &Site) -> Refusal {
     };
 
     Section::of("repairs", "Parked keys")
-        .assert_says("the command refuses it, and prints the commands to use instead");
+        .assert_says("refuses a standard SQS queue, and prints the commands to use instead");
     let before = site.handled();
     let error = site.agreeing(&redrive, 2).await.stderr;
     assert_eq!(site.handled(), before);
@@ -125,7 +131,7 @@ async fn refused_without_parking(name: &str) -> (Site, String, [String; 2]) {
     site.go_to_production(&queue(name).await.arn);
     give_up_old_values(&mut site).await;
 
-    let [status, list] = section().commands().try_into().unwrap();
+    let [status, list] = status_and_list();
     let redrive = "redrive --apply".to_owned();
     let status = site.agreeing(&status, 0).await.stdout;
     assert!(status.contains("A REDRIVE") && !status.contains("PARKED"), "{status}");
@@ -153,8 +159,7 @@ async fn malformed_record_for_a_handler_that_counts() {
     site.tick().await;
 
     site.edit_with("s/true/false/");
-    site.agreeing_then_tick(&command_of_row("only counts or appends, or ignores old records."))
-        .await;
+    site.agreeing_then_tick(&command_of_case("The handler only counts or appends,")).await;
     assert_eq!(site.handled().totals, site.written().totals);
     confirm_the_fix(&site).await;
 }

@@ -14,7 +14,7 @@ use crate::processes::STREAM;
 use crate::tool::SHARD;
 
 fn section() -> Section {
-    Section::of("repairs", "An outage with a retry or age limit")
+    Section::of("operations", "An outage with a retry or age limit")
 }
 
 /// The only command of a step.
@@ -23,7 +23,7 @@ pub(super) fn command_of_step(number: u32) -> String {
     command
 }
 
-/// The commands of step 3, each for its case.
+/// The commands of step 4, each for its case.
 pub(super) struct Redrives {
     pub(super) unpark: String,
     pub(super) out_of_order: String,
@@ -31,11 +31,11 @@ pub(super) struct Redrives {
 }
 
 pub(super) fn redrives() -> Redrives {
-    let [unpark, out_of_order, replay] = section().whole_step(3).commands().try_into().unwrap();
+    let [unpark, out_of_order, replay] = section().whole_step(4).commands().try_into().unwrap();
     Redrives { unpark, out_of_order, replay }
 }
 
-/// Types a redrive without any of step 3's options. It must stop, and offer the page's commands.
+/// Types a redrive without any of step 4's options. It must stop, and offer the page's commands.
 async fn stop_at_overtaken_records(site: &Site) {
     let before = site.handled();
     let error = site.agreeing("redrive --apply", 5).await.stderr;
@@ -48,16 +48,16 @@ async fn stop_at_overtaken_records(site: &Site) {
     }
 }
 
-/// Step 3 for a handler that only upserts or deletes. Returns the standard error of its last command.
+/// Step 4 for a handler that only upserts or deletes. Returns the standard error of its last command.
 async fn redrive_with_a_replay(site: &Site) -> String {
     stop_at_overtaken_records(site).await;
     site.agreeing_then_tick(&redrives().replay).await.stderr
 }
 
-/// Step 4, before which the operator's pause must still hold.
+/// Step 5, before which the operator's pause must still hold.
 async fn resume(site: &Site) {
     assert_has(&site.agreeing("status", 0).await.stdout, &["PAUSED"]);
-    site.agreeing_then_tick(&command_of_step(4)).await;
+    site.agreeing_then_tick(&command_of_step(5)).await;
 }
 
 /// A stack of *Before production* that has a retry limit and does not park keys, with a stream that has a past.
@@ -257,7 +257,9 @@ async fn parked_keys_are_released_within_the_pause() {
     outage.write_and_run(2, [put("a", 2), delete("b"), put("healthy", 1)]).await;
     outage.pause().await;
 
-    section().assert_says("**If `status` says `PARKED`,** deliver each key's records in order");
+    let case = section().passage("**`status` says `PARKED`.**", "- **");
+    case.assert_says("delivers them all in order");
+    assert_eq!(case.commands(), [redrives().unpark]);
     assert_has(&outage.site.agreeing("status", 0).await.stdout, &["PARKED"]);
     outage.site.agreeing_then_tick(&redrives().unpark).await;
     assert!(!outage.site.handled().copy.contains_key("in-the-pause"));

@@ -114,7 +114,7 @@ impl Section {
         let mut lines = printed.lines().map(str::trim);
         for sample in shown {
             // The tests give the tool the reader's variables, so its hints name no function.
-            let sample = sample.replace("--function order-counts ", "");
+            let sample = sample.replace("--function orders-reader ", "");
             let is_printed = lines.any(|line| fits(&sample, line));
             assert!(
                 is_printed,

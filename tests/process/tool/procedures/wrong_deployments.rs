@@ -230,7 +230,7 @@ impl Incident {
             section.assert_says(warning);
             section.assert_says("Rolling `Filter` back needs the pause of step 1 too");
             Section::of("operations", "Deployments")
-                .assert_says("needs a pause even for a rollback");
+                .assert_says("needs a pause, even if you only roll it back");
             expected.insert(key.clone(), 2);
         }
         assert_totals(&self.site, expected, &self.log);
