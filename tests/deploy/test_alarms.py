@@ -248,7 +248,8 @@ class Notifications(unittest.TestCase):
         for name, alarm in stack.of_type("AWS::CloudWatch::Alarm").items():
             self.assertEqual((alarm["AlarmActions"], alarm["OKActions"]), ([topic], [topic]), name)
             self.assertNotIn(".md", alarm["AlarmDescription"], "whoever gets the notice has no checkout")
-            self.assertTrue(f"\n## {name}\n" in page, name)
+            # test_docs.py checks that the link leads to a section.
+            self.assertRegex(page, rf"\n\| \[{name}\]\((#{name.lower()}|operations\.md#[\w-]+)\) ", name)
 
     def test_each_description_names_the_section_with_its_steps(self):
         runbook = (ROOT / "docs/operations.md").read_text("utf-8")

@@ -58,7 +58,7 @@ class Webhooks(ExampleTest):
         self.assert_outbox_reports("Error", [400, 409, 413, 422, 500])
 
     def test_the_rust_forwarder_uses_attempts_for_a_conflict(self):
-        page = (ROOT / "docs/guides/rust-handlers.md").read_text("utf-8")
+        page = (ROOT / "src/handler/forwarder.md").read_text("utf-8")
         arms = re.findall(r"([\d |]+) => HandlerError::(\w+)", page)
         self.assertEqual([kind for statuses, kind in arms if "409" in statuses], ["new"])
 

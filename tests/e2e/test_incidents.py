@@ -75,7 +75,8 @@ class Incidents(Scenario):
         self.assertEqual(self.timeouts(), {"reader": 60, "handler": 30})
         self.operator.follow(section)
         self.assertEqual(self.timeouts(), {"reader": 30, "handler": 30})
-        self.shell.run(f"{TOOL} check --strict")
+        self.tick()
+        self.operator.follow("tool#wait-for-a-deployment")
 
     def grant_a_denied_action(self) -> None:
         self.aws.step("runs fail, because the role may not read the stream")

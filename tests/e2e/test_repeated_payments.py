@@ -1,4 +1,4 @@
-"""Follows "Repeated payments" in docs/guides/rust-handlers.md, under the project's role with the page's policy.
+"""Follows "Deploy the Rust program" in examples/balances/README.md, under the project's role with the page's policy.
 
 The project's binary is the example `payments`, unless BUILD_PROJECT=1 compiles it.
 """
@@ -9,8 +9,8 @@ import re
 from emulator import ROOT
 from tutorial import BUILDS_PROJECT, Tutorial, sections
 
-PAGE = "docs/guides/rust-handlers.md"
-HEADING = "Repeated payments"
+PAGE = "examples/balances/README.md"
+HEADING = "Deploy the Rust program"
 
 
 class RepeatedPayments(Tutorial):

@@ -67,6 +67,6 @@ class RustHandlersPage(Tutorial):
 
 
 def add_the_pages_lines(template: Path) -> None:
-    _markers_policy, variables, policy = re.findall(r"```yaml\n(.+?)```", PAGE, re.S)
+    variables, policy = re.findall(r"```yaml\n(.+?)```", PAGE, re.S)
     text = template.read_text("utf-8").replace("\nResources:\n", f"\nResources:\n{policy}")
     template.write_text(text.replace(" Variables:\n", f" Variables:\n{variables}"), "utf-8")

@@ -9,7 +9,7 @@ ROOT = Path(__file__).resolve().parents[2]
 STEPS_HEADING = "### What breaks"
 # Pages for maintainers promise nothing, and the upgrade steps also name what is gone.
 USER_DOCS = (
-    *("README.md", "docs/*.md", "deploy/*.md", "examples/*.md"),
+    *("README.md", "docs/*.md", "deploy/*.md", "examples/*.md", "src/*.md"),
     *(":!docs/internals", ":!docs/upgrading.md", ":!docs/earlier-releases.md"),
 )
 

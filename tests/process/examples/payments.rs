@@ -1,4 +1,4 @@
-//! The recipe "Repeated payments" of docs/guides/rust-handlers.md counts each payment's id once (§exactly-once).
+//! The program examples/balances/payments.rs counts each payment's id once (§exactly-once).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The recipes of docs/exactly-once.md, as local programs (§exactly-once).
+//! The recipes of examples/recipes, as local programs (§exactly-once).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

@@ -82,7 +82,7 @@ fn ordinary(throttled: usize) -> Workload {
     }
 }
 
-/// docs/reference/limits.md gives this number.
+/// docs/internals/resources.md gives this number.
 #[seeded::test]
 async fn only_twenty_blocked_commits_stop_other_shards() {
     for (blocked, stops_others) in [(12, false), (19, false), (20, true)] {

@@ -31,7 +31,7 @@ fn status_and_list() -> [String; 2] {
 }
 
 /// The command of the case for malformed records that begins with these `words`.
-fn command_of_case(words: &str) -> String {
+pub(super) fn command_of_case(words: &str) -> String {
     let [command] = section().whole_step(3).passage(words, "- **").commands().try_into().unwrap();
     command
 }

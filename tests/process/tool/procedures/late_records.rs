@@ -2,8 +2,9 @@
 
 use serde_json::json;
 
+use super::dead_letters::command_of_case;
 use super::ledger;
-use super::page::Section;
+use super::page::{Section, command_in};
 use super::parked::{assert_has, parking_in};
 use super::redrives::{blocked_by_one_record, give_up_old_values};
 use super::site::Site;
@@ -25,10 +26,7 @@ async fn give_up_a_malformed_record(site: &mut Site) {
     site.edit_with("s/true/false/");
 }
 
-/// Types a command, and compares its output with the section's sample.
-async fn type_as_shown(site: &Site, section: &Section, command: &str) {
-    section.assert_shows(command, &site.agreeing_then_tick(command).await.stderr);
-}
+const ONE_APPLIED: &str = "Handled and deleted 1 batch with 1 record: 1 record applied.";
 
 async fn assert_totals_are_right(site: &Site) {
     assert_eq!(site.handled().totals, site.written().totals);
@@ -44,9 +42,9 @@ async fn handler_that_adds() {
     site.tick().await;
     site.reject(|_| false);
 
-    let section = Section::of("repairs", "A handler that adds");
-    let [redrive] = section.commands().try_into().unwrap();
-    type_as_shown(&site, &section, &redrive).await;
+    let section = Section::of("repairs", "Redrive");
+    let redrive = command_in(section.code_after("| counts or appends,")).unwrap();
+    assert_has(&site.agreeing_then_tick(&redrive).await.stderr, &[ONE_APPLIED]);
     assert_totals_are_right(&site).await;
     assert_eq!(site.handled().copy["a"], 1, "the option does bring an old value back");
 }
@@ -56,8 +54,8 @@ async fn wrong_record_of_a_handler_that_adds() {
     site.go_to_production(&queue("wrong-and-added").await.arn);
     give_up_a_malformed_record(&mut site).await;
 
-    let section = Section::of("repairs", "A wrong record");
-    type_as_shown(&site, &section, &section.commands()[0]).await;
+    let redrive = command_of_case("The handler only counts or appends,");
+    assert_has(&site.agreeing_then_tick(&redrive).await.stderr, &[ONE_APPLIED]);
     assert_totals_are_right(&site).await;
 }
 
@@ -86,8 +84,8 @@ async fn dropped_record_is_corrected_later() {
     assert_eq!(site.handled().totals["a"], 1);
 
     site.edit_with("s/true/false/");
-    let section = Section::of("repairs", "Marked records");
-    let options = section.code_after("**To correct a record that you dropped earlier,**");
+    let section = Section::of("reference/rare-cases", "You dropped a record by mistake");
+    let options = section.code_after("redrive the original file with");
     site.agreeing(&format!("redrive --from file {options}"), 0).await;
     assert_totals_are_right(&site).await;
 }
@@ -159,8 +157,14 @@ async fn wrong_record_of_a_parked_key() {
     site.set("LEASEHOLD_BATCH_SIZE", 1);
     give_up_a_malformed_record(&mut site).await;
 
-    let section = Section::of("repairs", "A wrong record");
-    type_as_shown(&site, &section, &section.commands()[1]).await;
+    let redrive = command_of_case("`status` says `PARKED`.");
+    assert_has(
+        &site.agreeing_then_tick(&redrive).await.stderr,
+        &[
+            "Handled and deleted 2 batches with 2 records: 2 records applied.",
+            "Released 1 parked key.\nResumed orders: the next run reads it.",
+        ],
+    );
     site.assert_right();
     site.assert_nothing_waits().await;
 }
