@@ -28,12 +28,13 @@ class RenamedStack(Scenario):
 
             aws.step("deploy it under another name")
             aws.run(deployment.replace(orders.STREAM_STACK, RENAMED))
-            reply = aws.client("lambda").invoke(FunctionName=RENAMED, Payload=b'{"stop_when_caught_up": true}')
+            function = aws.outputs(RENAMED)["FunctionName"]
+            reply = aws.client("lambda").invoke(FunctionName=function, Payload=b'{"stop_when_caught_up": true}')
             self.assertIn(f"{old['LeaseTableName']} was in use", json.load(reply["Payload"])["errorMessage"])
 
             aws.step("run the printed command")
-            remedies = aws.run(f"{TOOL} check; test $? = 5")
+            remedies = aws.run(f"{TOOL} check || test $? = 5")
             [change] = re.findall(r"`([^`]+ ExistingLeaseTable=[^`]+)`", remedies)
             # With --wait, the command would wait for a tick.
             aws.run(change.replace(" --wait", ""))
-            self.assertCountEqual(runs.catch_up(aws, RENAMED), waiting)
+            self.assertCountEqual(runs.catch_up(aws, function), waiting)
