@@ -17,6 +17,7 @@ mod fairness;
 mod fan_out;
 mod faults;
 mod hand_overs;
+mod learnt_size;
 mod left_calls;
 mod limits;
 mod lineage;

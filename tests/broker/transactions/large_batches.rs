@@ -284,7 +284,7 @@ async fn batches_keep_their_size_if_every_fiftieth_call_times_out() {
 
 #[seeded::test]
 async fn the_log_advises_a_batch_size_that_fits_in_the_timeout() {
-    for (batch_size, timeouts, advice) in [(1_000, 3, 1), (125, 0, 0)] {
+    for (batch_size, timeouts, advice) in [(1_000, 4, 1), (125, 0, 0)] {
         let stage = Stage::with(0..2_000);
         let warnings = Warnings::listen();
         let subscription = stage.without_retries().batch_size(batch_size);

@@ -6,7 +6,7 @@ mod first_handlers;
 mod large_batches;
 pub(crate) mod service;
 mod shared_items;
-mod shared_table;
+pub(crate) mod shared_table;
 mod sizes;
 mod unseen_records;
 

@@ -43,6 +43,25 @@ async fn throttled_backfill_continues_with_the_advised_batch_size() {
     assert_eq!(orders.counted().await, "20");
 }
 
+/// §size-is-no-fault
+#[tokio::test]
+async fn backfill_without_transactions_learns_the_size_from_timeouts() {
+    let handler = |event: Value| match event["Records"].as_array().unwrap().len() {
+        ..=2 => Reply::raw(""),
+        _ => Reply::function_error("Sandbox.Timedout", "Task timed out after 3.00 seconds"),
+    };
+    let mut orders = Orders::start(StreamViewType::NewAndOldImages, handler).await;
+    orders.tool.0.retain(|(name, _)| name != "LEASEHOLD_TRANSACTION_TABLES");
+    orders.fill(vec![AttributeValue::Bool(true); 16]).await;
+    orders.target.keep(true);
+    let tool = orders.tool.clone().with("LEASEHOLD_BATCH_SIZE", "4");
+    assert_has(&tool.ok(APPLY).await, ["Delivered 16 items."]);
+
+    let events = orders.target.payloads();
+    let sizes = events.iter().map(|(_, event)| event["Records"].as_array().unwrap().len());
+    assert_eq!(Vec::from_iter(sizes), [4, 2, 2, 4, 2, 2, 2, 2, 2, 2]);
+}
+
 /// §invalid-records
 #[tokio::test]
 async fn a_backfill_retries_an_item_that_is_declared_invalid() {
