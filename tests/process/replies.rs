@@ -151,6 +151,13 @@ async fn throttle_and_server_error_beside_an_empty_list_are_retried() {
 }
 
 #[tokio::test]
+async fn client_error_is_retried() {
+    let replies: [fn(&Value) -> Value; 2] =
+        [|_| json!({ "statusCode": 403 }), |_| json!({ "status": 404, "error": "Not Found" })];
+    join_all(replies.map(|reply| assert_stored(reply, &[0, 1, 0, 1, 2, 3, 4]))).await;
+}
+
+#[tokio::test]
 async fn list_that_names_a_record_decides_despite_a_status() {
     let reply = |record: &Value| json!({ "statusCode": 500, "batchItemFailures": list(record) });
     assert_stored(reply, &[0, 1, 2, 3, 4]).await;
@@ -168,12 +175,12 @@ async fn event_id_names_the_first_record_to_retry() {
 }
 
 #[tokio::test]
-async fn writes_beside_a_server_error_are_not_committed() {
+async fn writes_beside_a_failed_status_are_not_committed() {
     let (world, _) = five_records().await;
-    let is_down = AtomicBool::new(true);
-    let target = Target::start(move |event| match is_down.swap(false, Ordering::SeqCst) {
-        true => Reply::ok(json!({ "statusCode": 500, "TransactItems": add(2) })),
-        false => Reply::ok(json!({ "TransactItems": add(records(&event).len()) })),
+    let statuses = Mutex::new(vec![500, 403]);
+    let target = Target::start(move |event| match statuses.lock().unwrap().pop() {
+        Some(status) => Reply::ok(json!({ "statusCode": status, "TransactItems": add(2) })),
+        None => Reply::ok(json!({ "TransactItems": add(records(&event).len()) })),
     })
     .await;
     catch_up(&world, &target, &[TRANSACTIONS]).await;

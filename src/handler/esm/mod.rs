@@ -108,7 +108,8 @@ impl<F> Esm<F> {
 ///
 /// **The reply** may be of any type, including `()`. It is interpreted as by [`LambdaTarget`](super::LambdaTarget):
 /// `batchItemFailures` names the failed records, and an identifier that is empty, missing or not in the event fails the
-/// whole event. So does an error, a panic, or a reply that reports a failure in another way, such as a `statusCode` of 500.
+/// whole event. So does an error, a panic, or a reply that reports a failure in another way, such as a `statusCode` from
+/// 400 to 599.
 /// A [`Diagnostic`] whose `error_type` is `LeaseholdUnavailable`,
 /// `LeaseholdThrottled` or `LeaseholdInvalid` acts as [`HandlerError::unavailable`], [`HandlerError::throttled`] or
 /// [`HandlerError::invalid`].

@@ -50,5 +50,5 @@ async fn failure_inside_a_string_fails_the_item() {
 #[tokio::test]
 async fn server_error_fails_the_item() {
     let orders = with_one_item(|_| Reply::ok(json!({ "statusCode": 500 }))).await;
-    assert_is_retried(&orders, APPLY, "statusCode from 500 to 599").await;
+    assert_is_retried(&orders, APPLY, "statusCode from 400 to 599").await;
 }

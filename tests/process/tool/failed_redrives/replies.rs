@@ -43,6 +43,21 @@ async fn server_error_or_error_document_keeps_the_batch() {
     }
 }
 
+/// §failure-in-reply
+#[tokio::test]
+async fn client_error_leaves_the_batch_in_its_queue() {
+    let apply = format!("{APPLY} {QUEUE}");
+    let incident = replying(json!({ "statusCode": 403 })).await;
+    let error = incident.scripted_in_shell(&apply, 1).await.error();
+    assert!(error.contains("a statusCode from 400 to 599"), "{error}");
+    assert_eq!(incident.storage().documents.len(), 1);
+
+    incident.end_faults();
+    incident.scripted_in_shell(&apply, 0).await;
+    assert_eq!(incident.applied().await, [1, 2]);
+    assert!(incident.storage().documents.is_empty());
+}
+
 /// §calls-never-overlap
 #[tokio::test]
 async fn server_error_of_lambda_is_retried_only_after_a_known_timeout() {
