@@ -9,6 +9,7 @@ mod filters;
 mod first_crash;
 mod given_up;
 mod invalid;
+mod isolation;
 mod lanes;
 mod new_settings;
 mod old_and_large;
