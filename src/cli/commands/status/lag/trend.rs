@@ -96,6 +96,7 @@ pub(super) fn describe(name: &str, lag: Duration, pace: &Pace, limit: LagLimit) 
     if let Some(room) = limit.lag.checked_sub(lag) {
         lines.push(format!("In {}, {}", duration(room.div_f64(change)), limit.loss));
     }
-    lines.push("A burst looks the same, until the reader is past it".to_owned());
+    let burst = "If the producer has only sent a burst, the lag will fall by itself once the reader has passed it";
+    lines.push(burst.to_owned());
     lines
 }

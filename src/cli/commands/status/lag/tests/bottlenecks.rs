@@ -12,7 +12,7 @@ use super::source::Reads;
 use super::{millis, secs};
 use crate::cli::commands::status::lag::bottleneck::Bottleneck;
 use crate::cli::commands::status::lag::trend::Trend;
-use crate::handler::{HandlerError, mark_done};
+use crate::handler::{HandlerError, WritesFault, mark_done};
 use crate::lease::lanes::lane_of;
 use crate::lease::{LEASE_DURATION, LeaseStore};
 use crate::record::Aggregate;
@@ -84,17 +84,20 @@ async fn reader_with_lanes_gets_no_parameter_for_more() {
 
 #[seeded::test]
 async fn hot_key_gets_larger_batches_and_no_lanes() {
-    let mut scene = Scene::new(1, Stack { handler_timeout: secs(30), ..Stack::default() });
-    scene.produce_with(0, |number: usize| {
-        let key =
-            if number.is_multiple_of(10) { format!("key {number}") } else { "hot".to_owned() };
-        (key, "order".into())
-    });
+    let stack = Stack { batch_size: 100, handler_timeout: secs(40), ..Stack::default() };
+    let mut scene = Scene::new(1, stack);
+    for _ in 0..4 {
+        scene.produce_with(0, |number: usize| {
+            let key =
+                if number.is_multiple_of(25) { format!("key {number}") } else { "hot".to_owned() };
+            (key, "order".into())
+        });
+    }
     sleep(secs(BACKLOG_SECONDS)).await;
-    scene.take_time(millis(1_800), Duration::ZERO);
+    scene.take_time(millis(4_500), Duration::ZERO);
     let seen =
         scene.assert_held_back_by(Bottleneck::HotKey, "one hot key, which has about 9").await;
-    scene.assert_recovers_with(&seen, "BatchSize=40").await;
+    scene.assert_recovers_with(&seen, "BatchSize=400").await;
 }
 
 #[seeded::test]
@@ -194,6 +197,40 @@ async fn failure_that_repeats_little_is_not_blamed() {
     scene.assert_held_back_by(Bottleneck::Handler, "% of the time").await;
 }
 
+/// Like the manual's handler for partial failures, it stops at the record that fails.
+#[seeded::test]
+async fn call_that_finishes_any_record_counts_as_the_handlers_time() {
+    let mut scene = Scene::behind_by(BACKLOG_SECONDS, Stack::default()).await;
+    scene.handle_with(|batch| async move {
+        sleep(secs(batch.len().min(2) as u64)).await;
+        if batch.len() <= 2 {
+            return Ok(());
+        }
+        mark_done(&batch, 2);
+        Err(HandlerError::new("the third record has failed"))
+    });
+    scene.assert_held_back_by(Bottleneck::Handler, "% of the time").await;
+}
+
+/// §size-is-no-fault. Only 60 records fit in the timeout.
+#[seeded::test]
+async fn learnt_size_blames_the_handler_and_gets_no_larger_batch() {
+    // This timeout would leave room for larger batches, if they were full.
+    let stack = Stack { batch_size: 100, handler_timeout: secs(60), ..Stack::default() };
+    let mut scene = Scene::new(1, stack);
+    (0..3).for_each(|_| scene.produce(0, 200));
+    sleep(secs(BACKLOG_SECONDS)).await;
+    scene.handle_with(|batch| async move {
+        sleep(millis(50) * batch.len().min(60) as u32).await;
+        if batch.len() > 60 {
+            return Err(HandlerError::new("timed out").with_fault(WritesFault::Oversized));
+        }
+        Ok(())
+    });
+    let seen = scene.assert_held_back_by(Bottleneck::Handler, "(2500 ms for 50 records)").await;
+    assert!(!seen.text.contains("BatchSize"), "{seen}");
+}
+
 #[seeded::test]
 async fn throttled_reads_get_fan_out() {
     let mut scene = Scene::behind_by(BACKLOG_SECONDS, Stack::default()).await;
@@ -236,12 +273,15 @@ async fn small_read_share_gets_the_whole_quota() {
 
 #[seeded::test]
 async fn slow_commits_get_larger_batches() {
-    let stack = Stack { has_transactions: true, batch_size: 2, ..Stack::default() };
-    let mut scene = Scene::behind_by(BACKLOG_SECONDS, stack).await;
-    scene.commit_time = millis(340);
+    let stack = Stack { has_transactions: true, batch_size: 100, ..Stack::default() };
+    let mut scene = Scene::new(1, stack);
+    (0..10).for_each(|_| scene.produce(0, 200));
+    sleep(secs(BACKLOG_SECONDS / 2)).await;
+    scene.max_lag = secs(60);
+    scene.commit_time = millis(1_200);
     scene.take_time(millis(20), Duration::ZERO);
-    let seen = scene.assert_held_back_by(Bottleneck::Commits, "for 2 records each").await;
-    scene.assert_recovers_with(&seen, "BatchSize=8").await;
+    let seen = scene.assert_held_back_by(Bottleneck::Commits, "for 100 records each").await;
+    scene.assert_recovers_with(&seen, "BatchSize=300").await;
 }
 
 #[seeded::test]
@@ -298,5 +338,6 @@ async fn slow_reads_have_no_bottleneck_and_no_remedy() {
     assert_eq!(seen.diagnosis.bottleneck, None, "{seen}");
     assert!(seen.text.contains("No bottleneck stands out"), "{seen}");
     assert!(seen.text.contains("100% to waiting for reads"), "{seen}");
+    assert!(seen.text.contains("\"The reader is falling behind\""), "{seen}");
     assert_no_parameter(&seen);
 }

@@ -59,11 +59,12 @@ fn each_command_follows_its_condition() {
     let expected = "\
 Shard 0 is falling further behind, by 30s a minute (measured over 2m00s)
 In 1d23h, records expire unread
-A burst looks the same, until the reader is past it
+If the producer has only sent a burst, the lag will fall by itself once the reader has passed it
 Bottleneck: the handler, which is busy 100% of the time (1000 ms for 100 records)
 If order matters only within each key, and the handler's database has room, add lanes with \
 `leasehold --function STACK set --wait ParallelizationFactor=4`
-Or, if a call's time hardly depends on its records, enlarge the batches with \
+Or, if the handler needs about as long for a large batch as for a small one, as with one bulk write, enlarge the \
+batches with \
 `leasehold --function STACK set --wait BatchSize=400`
 Or make the handler faster, or add shards, which helps only newer records
 Without a stack, change LEASEHOLD_PARALLELIZATION_FACTOR or LEASEHOLD_BATCH_SIZE instead";
@@ -108,6 +109,30 @@ fn larger_batch_needs_full_batches_and_half_of_the_timeout() {
         size(Pace { call_records: 99, largest_success: 99, ..slow_handler() }, Some(60)),
         ""
     );
+}
+
+#[test]
+fn batch_size_below_the_default_is_never_raised() {
+    for batch_size in [1, 10, 99] {
+        let of_handler = Pace {
+            batch_size,
+            call_records: batch_size,
+            largest_success: batch_size,
+            ..slow_handler()
+        };
+        let of_hot_key = Pace { top_key_percent: 90, ..of_handler };
+        let of_commits = Pace { commit_percent: 90, handler_percent: 10, ..of_handler };
+        for pace in [of_handler, of_hot_key, of_commits] {
+            let (diagnosis, text) = diagnose(pace, &reader());
+            assert!(diagnosis.bottleneck.is_some() && !text.contains("BatchSize"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn unmeasured_shard_may_be_reading_empty_pages() {
+    let (_, text) = diagnose_shard(&held(0), LAG, &reader());
+    assert!(text.contains("empty pages") && text.contains("If LAG falls, wait"), "{text}");
 }
 
 #[test]

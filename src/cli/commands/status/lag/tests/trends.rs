@@ -41,7 +41,7 @@ async fn nearer_shard_that_falls_behind_comes_before_one_that_catches_up() {
     assert!(seen.text.starts_with("2 shards BEHIND by 9m"), "{seen}");
     assert!(seen.text.contains("\nShard 1 is falling further behind, by 30s a minute"), "{seen}");
     assert!(
-        seen.text.contains("\nIn 1d23h, records expire unread\nA burst looks the same"),
+        seen.text.contains("\nIn 1d23h, records expire unread\nIf the producer has only sent"),
         "{seen}"
     );
 
@@ -57,7 +57,7 @@ async fn shard_that_catches_up_soon_gets_its_time_and_no_remedy() {
     scene.deploy().await;
     let seen = scene.status_after(60).await;
     assert!(seen.text.contains("is catching up, and needs about 6m0"), "{seen}");
-    assert!(seen.text.ends_with("No setting needs to change"), "{seen}");
+    assert_eq!(seen.text.lines().count(), 2, "only the lag and its trend: {seen}");
     assert!(seen.diagnosis.parameters.is_empty(), "{seen}");
 
     assert!(scene.status_after(345).await.lag() > secs(10));

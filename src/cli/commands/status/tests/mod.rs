@@ -1,5 +1,7 @@
 //! The problems of made-up statuses, and how they are drawn. `tests/process/tool/health` has real readers.
 
+mod failed_runs;
+
 use std::time::Duration;
 
 use console::{measure_text_width, strip_ansi_codes};
@@ -452,4 +454,19 @@ fn filter_line_sums_only_unfinished_shards() {
     let expected = "the filter matched 0 of 1,234 records in 12m00s: if it is wrong, pause before you correct it \
                     (see \"EverythingFilteredAlarm\" in docs/alarms.md)";
     assert_eq!(drawn(&stream, 80, 24)[2], expected);
+}
+
+/// The killed command's last call could write an old value after the repeat has written a newer one.
+#[test]
+fn killed_redrive_is_repeated_only_after_a_wait_unless_transactions_are_on() {
+    let paused = || StreamStatus { paused: true, ..orders(vec![held(0)]) };
+    let unparking = StreamStatus { unparking: true, ..paused() };
+    let editing = StreamStatus { editing: true, ..paused() };
+    for stream in [unparking, editing] {
+        let text =
+            |has_transactions| messages(&stream, &Circumstances { has_transactions, ..defaults() });
+        assert!(text(false).contains("\"A killed redrive\" in docs/repairs.md"), "{}", text(false));
+        assert!(text(true).ends_with("run it again"), "{}", text(true));
+        assert!(!text(true).contains("killed redrive"), "{}", text(true));
+    }
 }
