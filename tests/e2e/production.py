@@ -53,7 +53,9 @@ class Update:
         self.test.assertEqual(self.totals(), self.expected)
         # Only the Rust handler reports a bad order as invalid, so that the reader gives it up without a limit.
         limit = [] if self.stack == RUST_STACK else [RETRY_LIMIT]
-        self.change(ALWAYS, ADDS, *limit, PROTECTION)
+        # The protection changes the function, but none of its variables. If it came last, a run from just before it
+        # would never be superseded, and `set --wait` would wait for that run's whole timeout.
+        self.change(ALWAYS, PROTECTION, ADDS, *limit)
 
         self.test.assertEqual(self.aws.outputs(self.stack), self.outputs)
         alarms = self.aws.client("cloudwatch").describe_alarms(AlarmNamePrefix=self.stack)["MetricAlarms"]
