@@ -22,7 +22,7 @@ const handler = new lambda.Function(stack, "Handler", {
 });
 
 const source = new LeaseholdEventSource(stream, {
-  startingPosition: lambda.StartingPosition.LATEST,
+  startingPosition: lambda.StartingPosition.TRIM_HORIZON,
   onFailure: new SqsDlq(failed),
   alarmTopic: alarms,
   // Only in a checkout: the package holds both files.

@@ -61,7 +61,7 @@ class Synthesized(unittest.TestCase):
 
     def test_the_readmes_first_example_has_the_props_of_the_synthesized_one(self):
         shown, example = ((ROOT / "deploy/cdk" / name).read_text() for name in ("README.md", "app.ts"))
-        props = shown.partition("StartingPosition.LATEST,\n")[2].partition("});")[0]
+        props = shown.partition("StartingPosition.TRIM_HORIZON,\n")[2].partition("});")[0]
         self.assertIn("alarmTopic", props)
         self.assertIn(props, example)
 

@@ -46,6 +46,12 @@ class Copied(unittest.TestCase):
             self.assertNotRegex(example, r"(?i)retry_?attempts|record_?age")
             self.assertIn("(../../docs/production.md)", page)
 
+    def test_a_first_example_skips_none_of_a_new_streams_records(self):
+        """With `latest`, the records that arrive before the first run are lost."""
+        for folder, language in ("terraform", "hcl"), ("cdk", "ts"):
+            example = read(f"deploy/{folder}/README.md").partition(f"```{language}\n")[2].partition("```")[0]
+            self.assertIn("trim_horizon", example.lower())
+
     def test_a_run_with_checkpoints_appends_to_its_output(self):
         """The second run continues at the checkpoints, so `>` would erase the only copy of the first one's records."""
         [redirection] = re.findall(r"leasehold run .*--table .* (>+) records\.jsonl", read("docs/reference/tool.md"))
