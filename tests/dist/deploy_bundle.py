@@ -73,7 +73,9 @@ class Bundle(unittest.TestCase):
         self.install(self.scratch, "tar", "xzf", archive.resolve())
         self.install(self.bundle, "sha256sum", "--quiet", "--check", "--strict", "SHA256SUMS")
         self.deploy = block_with(self.bundle / "README.md", "sam deploy").rstrip()
-        self.check = manual.commands(block_with(self.bundle / "README.md", "orders-reader check"), False)[0]
+        self.check_and_wait = manual.commands(block_with(self.bundle / "README.md", "orders-reader check"), False)[0]
+        # Without a schedule, no run would end the wait.
+        self.check = self.check_and_wait.removesuffix(" --wait")
 
     def install(self, folder, *command):
         """Runs a command that calls no AWS service, and may need a package registry."""
@@ -117,8 +119,7 @@ class Bundle(unittest.TestCase):
     def assert_the_schedule_delivers_records_once(self):
         emulator, tool = self.emulator, f"leasehold --function {self.deployed()['FunctionName']}"
         self.assertEqual(self.deployed()["Architectures"], [platform.machine().replace("aarch64", "arm64")])
-        self.paste(f"{tool} check")
-        emulator.wait_for("a run", lambda: self.paste(f"{tool} status --json").count('"state":"held"') == 2)
+        self.paste(f"{tool} check --wait")
         payloads = runs.put_records(emulator, "order")
         emulator.wait_for("the records", lambda: len(orders.delivered(emulator)) >= len(payloads))
 
@@ -141,7 +142,8 @@ class Bundle(unittest.TestCase):
     def test_sam_follows_the_readme_in_one_region_whatever_was_set(self):
         with self.account("sam"):
             elsewhere = f"export AWS_REGION=us-west-2 AWS_DEFAULT_REGION=us-west-2 PATH='{self.scratch}/bin'"
-            self.assertIn("LeaseTableName", self.paste(f"{elsewhere}\n{self.deploy}\n{self.check}"))
+            output = self.paste(f"{elsewhere}\n{self.deploy}\n{self.check_and_wait}")
+            self.assertRegex(output, "(?s)LeaseTableName.*Each stream's start is fixed")
             self.assert_the_schedule_delivers_records_once()
             self.assertIn("DashboardUrl", self.paste(f"{self.deploy} Monitoring=full {UNSCHEDULED}"))
 

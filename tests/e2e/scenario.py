@@ -23,6 +23,11 @@ class Scenario(unittest.TestCase):
             self.assertIn("dynamodb:UpdateItem", allowed, "the function did not run under its role")
             emulator.step("passed")
 
+    def wait_and_see_a_held_shard(self, emulator, check, status):
+        """Runs a page's `check --wait` and `status`. The wait can end just before the new run acquires its shard."""
+        self.assertIn("Each stream's start is fixed.", emulator.run(check))
+        emulator.wait_for("a held shard", lambda: "1 held by" in emulator.run(status))
+
     def watch_until(self, emulator, script, text):
         """Runs a command that a user ends with Ctrl-C, until it shows the text."""
         command = emulator.spawn(script)

@@ -128,10 +128,9 @@ class CargoLambda(Scenario):
         [group] = emulator.client("logs").describe_log_groups(logGroupNamePrefix=f"/aws/lambda/{READER}")["logGroups"]
         self.assertEqual(str(group["retentionInDays"]), TEMPLATE.parameters["LogRetention"])
 
-    def check_and_put(self, emulator, check, watch, put, tail):
+    def check_and_put(self, emulator, check, status, put, tail):
         emulator.step("wait until a tick starts a run")
-        emulator.run(check)
-        self.watch_until(emulator, watch, "held")
+        self.wait_and_see_a_held_shard(emulator, check, status)
 
         emulator.step("deliver a record")
         emulator.run(put)

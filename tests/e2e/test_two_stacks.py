@@ -24,14 +24,11 @@ class TwoStacks(Scenario):
             self.delete(emulator)
 
     def check_and_put(self, emulator):
-        check, watch = manual.block_with(orders.STREAM_GUIDE, "status --watch")
+        check, status = manual.block_with(orders.STREAM_GUIDE, "check --strict --wait")
         put, tail = manual.block_with(orders.STREAM_GUIDE, "aws logs tail")
-        emulator.step("check the stacks")
-        emulator.run(check)
+        emulator.step("check the stacks, and wait until a tick starts a run")
+        self.wait_and_see_a_held_shard(emulator, check, status)
         emulator.run(check.replace(orders.STREAM_STACK, orders.TABLE_STACK))
-
-        emulator.step("wait until a tick starts a run")
-        self.watch_until(emulator, watch, "1 held by")
 
         emulator.step("deliver a record")
         emulator.run(put)

@@ -49,11 +49,10 @@ class Update(Scenario):
         emulator.step("change the target, and let the next tick take over")
         orders.create_target(emulator, SECOND_TARGET, orders.STREAM_TARGET_SOURCE)
         earlier = self.logged(emulator, "run_superseded")
-        deploy, check, watch = manual.block_with("docs/upgrading.md", "--stack-name orders-reader")
+        deploy, check, status = manual.block_with("docs/upgrading.md", "--stack-name orders-reader")
         change = deploy.replace('""', f"TargetFunctionName={SECOND_TARGET}")
-        emulator.run(f"{change}\n{check}")
+        self.wait_and_see_a_held_shard(emulator, f"{change}\n{check}", status)
         emulator.wait_for("the old run to give way", lambda: self.logged(emulator, "run_superseded") > earlier)
-        self.watch_until(emulator, watch, "1 held by")
         emulator.run("leasehold put orders --data second")
         group = f"/aws/lambda/{SECOND_TARGET}"
         self.assertEqual(emulator.wait_for("the second record", lambda: orders.delivered(emulator, group)), ["second"])

@@ -88,11 +88,18 @@ pub(super) async fn is_switching_from(
 }
 
 /// The context of the stream that runs read now, which may be a table's previous one.
+pub(super) async fn try_context_of_runs(
+    context: &StreamContext,
+) -> Result<StreamContext, ToolError> {
+    Ok(match predecessor(context).await? {
+        Some(stream) => StreamContext { stream, is_previous: true, ..context.clone() },
+        None => context.clone(),
+    })
+}
+
+/// Like [`try_context_of_runs`], but returns the given `context` after an error.
 pub(crate) async fn context_of_runs(context: &StreamContext) -> StreamContext {
-    match predecessor(context).await {
-        Ok(Some(stream)) => StreamContext { stream, is_previous: true, ..context.clone() },
-        _ => context.clone(),
-    }
+    try_context_of_runs(context).await.unwrap_or_else(|_| context.clone())
 }
 
 /// Why runs fail on this stream now, or once they have read it to its end. Calls that fail are left to other checks.

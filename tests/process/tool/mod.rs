@@ -8,6 +8,7 @@ mod backfill;
 mod blocked;
 mod causes;
 mod changed_namespace;
+mod check_wait;
 mod consent;
 mod consumption;
 mod corrections;
