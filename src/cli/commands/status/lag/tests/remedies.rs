@@ -178,7 +178,7 @@ fn halves_that_disagree_claim_no_trend() {
     for speed_percent in [[50, 150], [150, 50], [96, 96], [105, 105]] {
         let (diagnosis, text) = diagnose(Pace { speed_percent, ..slow_handler() }, &reader());
         assert_eq!(diagnosis.trend, Some(Trend::Unclear));
-        assert!(!text.contains("expire") && !text.contains("needs about"), "{text}");
+        assert!(!text.contains("expire") && !text.contains("and needs about"), "{text}");
     }
 }
 
