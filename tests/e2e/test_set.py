@@ -38,8 +38,10 @@ class Set(Scenario):
         orders.prepare_stream(self.aws)
         self.aws.client("kinesis").create_stream(StreamName="refunds", ShardCount=1)
         deployment = orders.stream_deployment().replace("StreamName=orders", "StreamName=orders,refunds")
-        # The test sends the ticks itself, so that it need not wait for them.
-        settings = f"MaximumRecordAgeInSeconds={AGE_LIMIT} OnFailure=discard ScheduleState=DISABLED"
+        # The test sends the ticks itself, so that it need not wait for them. With a disabled schedule, `set --wait`
+        # would wait for the new run too.
+        schedule = """'Schedule="cron(0 0 1 1 ? 2099)"'"""
+        settings = f"MaximumRecordAgeInSeconds={AGE_LIMIT} OnFailure=discard {schedule}"
         self.aws.run(f"{deployment} {settings} --tags team=orders")
         self.function = self.aws.outputs(orders.STREAM_STACK)["FunctionName"]
         self.tick()

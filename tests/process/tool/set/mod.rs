@@ -1,6 +1,9 @@
 //! `set`, on a stack that has the template's default parameters.
 
 mod aws;
+mod edits;
+mod findings;
+mod pages;
 mod questions;
 mod refusals;
 mod updates;
@@ -8,15 +11,17 @@ mod updates;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use aws_sdk_dynamodb::types::AttributeValue;
+use leasehold_testkit::client::ACCOUNT;
 use leasehold_testkit::target::Reply;
 use serde_json::{Value, json};
 
-use self::aws::{Outcome, State, Texts};
+use self::aws::{Outcome, State, TEMPLATE_STEPS, Texts};
 use super::SHARD;
-use super::fixture::{Finished, Fixture, wraps_fixture};
+use super::fixture::{Finished, Fixture, scripted, wraps_fixture};
 use crate::processes::{STREAM, TABLE};
 
 const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:failed";
+const TEA: &str = r#"{"data":{"product":["tea"]}}"#;
 
 struct Stack {
     fixture: Fixture,
@@ -39,8 +44,7 @@ impl Stack {
         };
         let mut fixture = Fixture::with_handler(1, handler).await;
 
-        let steps = include_str!("../../../deploy/template_variables.ndjson");
-        let defaults: Value = serde_json::from_str(steps.lines().next().unwrap()).unwrap();
+        let defaults: Value = serde_json::from_str(TEMPLATE_STEPS.lines().next().unwrap()).unwrap();
         let texts = |name: &str| serde_json::from_value::<Texts>(defaults[name].clone()).unwrap();
         let mut variables = texts("variables");
         variables.insert("LEASEHOLD_TABLE".to_owned(), TABLE.to_owned());
@@ -49,6 +53,7 @@ impl Stack {
             variables,
             status: "CREATE_COMPLETE",
             timeout: 900,
+            handler_timeout: 3,
             ..State::default()
         }));
 
@@ -78,6 +83,31 @@ impl Stack {
         };
     }
 
+    fn give_handler(&self, function: &str) {
+        self.state().parameters.insert("TargetFunctionName".to_owned(), function.to_owned());
+        self.write_in("HANDLER", &format!("lambda:{function}"));
+    }
+
+    fn give_trial_handler(&self) {
+        self.give("TargetFunctionName", "HANDLER", "");
+        self.give("TargetTimeoutMs", "TARGET_TIMEOUT_MS", "");
+        self.give("HandlerSetting", "HANDLER", "count");
+    }
+
+    fn disable_schedule(&self) {
+        self.state().parameters.insert("ScheduleState".to_owned(), "DISABLED".to_owned());
+    }
+
+    /// Adds an enabled event source mapping.
+    fn add_mapping(&self, stream: &str, function: &str) {
+        self.state().mappings.push(json!({
+            "UUID": format!("{stream}-to-{function}"),
+            "State": "Enabled",
+            "EventSourceArn": self.world.kinesis.arn(stream),
+            "FunctionArn": aws::function_arn(function),
+        }));
+    }
+
     /// Lets a run read a record.
     async fn read_a_record(&self) {
         self.put_record("key", r#"{"product":"tea"}"#).await;
@@ -99,10 +129,24 @@ impl Stack {
         self.edit_shard("lease_owner", AttributeValue::S(owner)).await;
     }
 
+    /// Like [`Fixture::scripted`], for a line with a shell's quotes.
+    async fn scripted_in_shell(&self, line: &str, code: i32) -> Finished {
+        scripted(self.shell(&format!("leasehold --function reader {line}")), code).await
+    }
+
+    /// Runs `set` without a terminal. Arguments with single quotes go through a shell, and any others stay as they are.
+    async fn scripted_set(&self, arguments: &str, code: i32) -> Finished {
+        let line = format!("set {arguments}");
+        match arguments.contains('\'') {
+            true => self.scripted_in_shell(&line, code).await,
+            false => self.scripted(&line, code).await,
+        }
+    }
+
     /// Asserts that `set` exits with `code`, prints `text`, and sends no update.
     async fn assert_stops(&self, arguments: &str, code: i32, text: &str) -> Finished {
         let sent = self.state().updates.len();
-        let finished = self.scripted(&format!("set {arguments}"), code).await;
+        let finished = self.scripted_set(arguments, code).await;
         assert!(finished.stderr.contains(text), "{arguments} should print {text:?}:\n{finished}");
         assert_eq!(self.state().updates.len(), sent, "{arguments}");
         finished
@@ -118,7 +162,7 @@ impl Stack {
     /// Asserts that `set` updates the stack without a warning. The stack then gets its old state back.
     async fn assert_passes(&self, arguments: &str) -> Finished {
         let before = self.state().clone();
-        let finished = self.scripted(&format!("set {arguments}"), 0).await;
+        let finished = self.scripted_set(arguments, 0).await;
         assert!(!finished.stderr.contains("warning:"), "{arguments}:\n{finished}");
         assert_ne!(self.state().parameters, before.parameters, "{arguments}");
         *self.state() = before;

@@ -8,20 +8,25 @@ use super::*;
 use crate::processes::{final_output, secs};
 
 const NOT_PAUSED: &str = "orders is not paused, or a run still holds a shard";
-const TEA: &str = r#"{"data":{"product":["tea"]}}"#;
 
 #[tokio::test]
 async fn leaving_checkpoints_behind_asks() {
     let stack = Stack::start().await;
+    stack.world.kinesis.create_stream("refunds", 1).await;
+    stack.world.dynamo.create_lease_table("other").await;
     stack.assert_passes("StreamName=refunds Namespace=new ExistingLeaseTable=other").await;
 
     stack.read_a_record().await;
-    for change in ["StreamName=refunds", "Namespace=new", "ExistingLeaseTable=other"] {
+    for (change, parts) in [
+        ("StreamName=refunds", ["NEVER gets that stream's unread records", "starts at StartAt"]),
+        ("Namespace=new", ["refuses a new namespace until", "reset --namespace NEW --restore"]),
+        (
+            "ExistingLeaseTable=other",
+            ["older checkpoints, the reader REPEATS", "refuses the stream"],
+        ),
+    ] {
         let asked = stack.assert_asks(change, "leads away from the rows of orders").await;
-        for part in ["refuses a new namespace until", "reset --namespace NEW", "starts at StartAt"]
-        {
-            assert!(asked.stderr.contains(part), "{asked}");
-        }
+        assert!(parts.iter().all(|part| asked.stderr.contains(part)), "{asked}");
     }
     stack.assert_passes(&format!("StreamName=orders,refunds ExistingLeaseTable={TABLE}")).await;
 }
@@ -40,9 +45,8 @@ async fn answer_decides_whether_the_stack_changes() {
 #[tokio::test]
 async fn new_mode_asks_unless_the_stream_is_unread_or_stopped() {
     let stack = Stack::start().await;
-    stack.give("TargetFunctionName", "HANDLER", "");
-    stack.give("TargetTimeoutMs", "TARGET_TIMEOUT_MS", "");
-    stack.give("HandlerSetting", "HANDLER", "count");
+    stack.world.dynamo.create_table("counts", "id", None).await;
+    stack.give_trial_handler();
     let trials_end = "HandlerSetting=lambda:worker TargetTimeoutMs=3000";
     let with_transactions = format!("{trials_end} Deaggregate=true TransactionTables=counts");
     stack.assert_passes(&with_transactions).await;
@@ -51,6 +55,9 @@ async fn new_mode_asks_unless_the_stream_is_unread_or_stopped() {
     stack.assert_asks(trials_end, "the trial goes on until the next tick").await;
     stack.give("HandlerSetting", "HANDLER", "lambda:handle");
     stack.give("TargetTimeoutMs", "TARGET_TIMEOUT_MS", "5000");
+    // Only a record that is given up can be overtaken.
+    stack.assert_passes("Deaggregate=true").await;
+    stack.give("OnFailure", "ON_FAILURE", QUEUE);
     for change in ["TransactionTables=counts", "Deaggregate=true", "TumblingWindowInSeconds=60"] {
         stack.assert_asks(change, NOT_PAUSED).await;
     }
@@ -134,19 +141,33 @@ async fn turning_windows_off_asks_if_one_is_open() {
     stack.assert_asks("TumblingWindowInSeconds=0", "orders has open windows").await;
 }
 
-/// A record that no run reads can wait a minute for a tick, and so reaches a limit of 60 s.
 #[tokio::test]
-async fn age_limit_asks_if_the_lag_reaches_it() {
+async fn until_asks_once_a_stream_has_been_read() {
     let stack = Stack::start().await;
-    stack.give("OnFailure", "ON_FAILURE", "discard");
-    stack.give("MaximumRecordAgeInSeconds", "MAXIMUM_RECORD_AGE_IN_SECONDS", "60");
-    stack.assert_asks("StartAt=trim_horizon", "are GIVEN UP unhandled").await;
-
-    stack.give("MaximumRecordAgeInSeconds", "MAXIMUM_RECORD_AGE_IN_SECONDS", "-1");
+    let until = "Until=2099-01-01T00:00:00Z";
+    stack.assert_passes(until).await;
     stack.read_a_record().await;
-    stack.put_record("key", "{}").await;
-    stack.assert_asks("MaximumRecordAgeInSeconds=60", "are GIVEN UP unhandled").await;
-    stack.assert_passes("MaximumRecordAgeInSeconds=3600").await;
+    stack.assert_asks(until, "the reader STOPS for good at Until").await;
+
+    assert!(!stack.scripted("status", 0).await.text().contains("Until"));
+    stack.scripted(&format!("set {until} --yes"), 0).await;
+    let status = stack.scripted("status", 0).await.text();
+    assert!(status.contains("; OnFailure: none; Until: 2099-01-01T00:00:00"), "{status}");
+    stack.assert_passes("Until=").await;
+}
+
+#[tokio::test]
+async fn discarding_asks_when_it_first_has_a_limit() {
+    let stack = Stack::start().await;
+    let lost = "the records that reach the retry or age limit are LOST";
+    stack.assert_asks("OnFailure=discard MaximumRetryAttempts=3", lost).await;
+    stack.scripted("set OnFailure=discard", 0).await;
+    stack.assert_asks("MaximumRecordAgeInSeconds=3600", lost).await;
+
+    stack.give("MaximumRetryAttempts", "MAXIMUM_RETRY_ATTEMPTS", "3");
+    stack.assert_passes("MaximumRetryAttempts=5 MaximumRecordAgeInSeconds=3600").await;
+    stack.give("OnFailure", "ON_FAILURE", QUEUE);
+    stack.assert_asks("OnFailure=discard", lost).await;
 }
 
 #[tokio::test]
@@ -169,10 +190,13 @@ async fn filter_asks_only_if_the_sample_warns() {
     let mistyped = TEA.replace("product", "prodcut");
     stack.assert_asks(&format!("Filter={mistyped}"), "matches no sampled record of orders").await;
     stack.give("Filter", "FILTER", &mistyped);
+    stack.assert_passes("Deaggregate=true").await;
+    let mistyped_again = format!("Filter={}", TEA.replace("product", "porduct"));
+    stack.assert_asks(&mistyped_again, "matches no sampled record of orders").await;
+
     stack.world.kinesis.create_stream("refunds", 1).await;
-    for change in ["Deaggregate=true", "StreamName=orders,refunds"] {
-        stack.assert_asks(change, "matches no sampled record of orders").await;
-    }
+    stack.give("StreamName", "STREAMS", "refunds");
+    stack.assert_asks("StreamName=orders,refunds", "matches no sampled record of orders").await;
     stack.assert_passes("Filter=").await;
 }
 
@@ -200,24 +224,6 @@ async fn unseen_state_asks_only_where_it_matters() {
     stack.give("StreamRoleArn", "STREAM_ROLE_ARN", "arn:aws:iam::111122223333:role/stream");
     stack.assert_asks("Namespace=new", "cannot see whether").await;
     stack.assert_asks(&format!("Filter={TEA}"), "the filter was not tried").await;
-    stack.assert_stops("TargetFunctionName=missing --yes", 2, "does not exist").await;
+    stack.assert_stops("TargetFunctionName=missing --yes", 2, "was not found").await;
     stack.assert_passes("BatchSize=500").await;
-}
-
-#[tokio::test]
-async fn edited_template_gets_no_false_question() {
-    let stack = Stack::start().await;
-    stack.read_a_record().await;
-    stack.state().messages = Some(Ok(2));
-    stack.write_in("ON_FAILURE", QUEUE);
-    stack.give("MaximumRetryAttempts", "MAXIMUM_RETRY_ATTEMPTS", "3");
-    for written_in in ["StreamName", "TargetFunctionName", "HandlerSetting"] {
-        stack.state().parameters.remove(written_in);
-    }
-    stack.assert_passes("BatchSize=500").await;
-
-    stack.state().parameters.insert("StreamName".to_owned(), "/streams/orders".to_owned());
-    stack.state().resolved.insert("StreamName".to_owned(), STREAM.to_owned());
-    stack.assert_passes("BatchSize=500").await;
-    stack.assert_asks("StreamName=/streams/refunds", "comes from Parameter Store").await;
 }

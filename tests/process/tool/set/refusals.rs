@@ -15,7 +15,10 @@ async fn settings_that_fail_every_run_are_refused() {
         ("TargetTimeoutMs=2000", "the handler's timeout is 3 s"),
         ("TargetTimeoutMs=450000", "not under half of the reader's 900 s"),
         ("Timeout=10", "not under half of the reader's 10 s"),
-        ("TargetFunctionName=missing", "the handler would be missing, which does not exist"),
+        ("TargetFunctionName=missing", "function missing was not found"),
+        // The template accepts no other forms.
+        ("ParkFailingKeys=yes", "give true or false\n"),
+        ("Until=tomorrow", "such as 2026-01-31T12:00:00Z)"),
     ] {
         let refused = stack.assert_stops(&format!("{change} --yes"), 2, text).await;
         assert!(refused.stderr.contains("nothing was changed"), "{refused}");
@@ -32,7 +35,7 @@ async fn existing_faults_block_no_other_change() {
     stack.give("TargetTimeoutMs", "TARGET_TIMEOUT_MS", "2000");
     stack.assert_passes("BatchSize=500 Timeout=600").await;
 
-    stack.write_in("HANDLER", "lambda:missing");
+    stack.give_handler("missing");
     stack.assert_passes("TargetTimeoutMs=4000").await;
     stack.assert_stops("BatchSize=1.5", 2, "BatchSize=").await;
 }
@@ -46,7 +49,7 @@ async fn command_that_check_prints_mends_the_timeouts() {
     let checked = stack.scripted("check --stream orders", 2).await;
     let (_, hint) = checked.stderr.split_once("To change the stack, run `").unwrap();
     let (command, _) = hint.split_once('`').unwrap();
-    crate::tool::fixture::scripted(stack.shell(command), 0).await;
+    scripted(stack.shell(command), 0).await;
 
     let state = stack.state();
     let timeouts = ["Timeout", "TargetTimeoutMs"].map(|name| state.parameters[name].as_str());
@@ -59,6 +62,7 @@ async fn malformed_commands_are_refused() {
     for (arguments, text) in [
         ("BatchSise=5", "did you mean BatchSize?"),
         ("BatchSize=5 BatchSize=6", "given twice"),
+        ("OnFailure=s3://failed", "help: give OnFailure=arn:aws:s3:::failed"),
         ("BatchSize", "give NAME=VALUE"),
         ("BatchSize=5 --stream orders", "leave the option out"),
         ("BatchSize=5 --table leases", "leave the option out"),
@@ -99,9 +103,11 @@ async fn hidden_value_appears_in_no_output() {
     let mut outputs = vec![
         stack.scripted("set", 0).await,
         stack.assert_asks("OnFailure=discard", "**** has 1 message").await,
-        stack.assert_asks(r#"Filter={"data":{"secret":[1]}}"#, "Filter is hidden").await,
+        stack
+            .assert_asks(r#"Filter={"data":{"secret":[1]}}"#, "Filter, whose value is hidden")
+            .await,
         stack.assert_stops(r#"Filter={"secret":[1]}"#, 2, "whose value is hidden").await,
-        stack.assert_stops("TargetFunctionName=missing", 2, "would be ****").await,
+        stack.assert_stops("TargetFunctionName=missing", 2, "function **** was not").await,
         stack.assert_passes("OtelEndpoint=http://secret --json").await,
     ];
     for (outcome, code) in [

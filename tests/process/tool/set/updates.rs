@@ -4,7 +4,6 @@ use leasehold_testkit::wait::within;
 
 use super::aws::MODIFIED_MS;
 use super::*;
-use crate::tool::fixture::scripted;
 
 /// §set-keeps-the-rest
 #[tokio::test]
@@ -90,9 +89,9 @@ async fn repeat_reports_the_outcome_of_the_update_under_way() {
     let failed = stack.scripted("set BatchSize=500", 1).await;
     assert!(failed.stderr.contains("Waiting for an earlier update"), "{failed}");
 
-    stack.state().in_progress = Some(new.clone());
+    stack.state().in_progress = Some(new);
     stack.state().status = "UPDATE_COMPLETE";
-    stack.state().parameters = new;
+    stack.give("BatchSize", "BATCH_SIZE", "500");
     assert_eq!(stack.scripted("set BatchSize=500", 0).await.stdout, "BatchSize is already 500.\n");
     assert_eq!(stack.state().updates.len(), 1);
 }
@@ -117,4 +116,61 @@ async fn wait_lasts_until_a_newer_run_holds_the_shard() {
         finished.stdout.ends_with("No run with the old settings holds a shard.\n"),
         "{finished}"
     );
+}
+
+/// §set-waits-for-old-runs
+#[tokio::test]
+async fn wait_with_a_disabled_schedule_lasts_until_no_run_holds_the_shard() {
+    let stack = Stack::start().await;
+    stack.read_a_record().await;
+    stack.hold_shard(MODIFIED_MS + 1).await;
+    stack.world.kinesis_proxy.reset_counts();
+
+    let release = async {
+        within("a third read", stack.world.kinesis_proxy.reached("ListShards", 3)).await;
+        stack.edit_shard("lease_expiry", AttributeValue::N("0".to_owned())).await;
+    };
+    let (finished, ()) =
+        tokio::join!(stack.scripted("set --wait ScheduleState=DISABLED", 0), release);
+    assert!(finished.stdout.ends_with("holds a shard.\n"), "{finished}");
+}
+
+#[tokio::test]
+async fn stale_replies_do_not_end_the_wait_for_the_update() {
+    let stack = Stack::start().await;
+    stack.state().stale_replies = 2;
+    assert_eq!(stack.scripted("set BatchSize=500 --json", 0).await.json()["BatchSize"], "500");
+    assert_eq!(stack.state().stale_replies, 0);
+}
+
+#[tokio::test]
+async fn dry_run_changes_nothing_and_exits_as_a_script_would() {
+    let stack = Stack::start().await;
+    let risky = "set --dry-run ReportBatchItemFailures=false";
+    let passed = stack.scripted("set --dry-run --wait BatchSize=500", 0).await;
+    assert_eq!(passed.stdout, "BatchSize: 100 -> 500\nDry run: nothing was changed.\n");
+    stack.scripted("set --dry-run --yes StreamName=missing", 2).await;
+    stack.scripted(&format!("{risky} --yes"), 0).await;
+
+    let on_terminal = stack.agreeing(risky, 5).await;
+    assert!(on_terminal.questions.is_empty(), "{on_terminal}");
+    assert!(on_terminal.stderr.contains("count as handled"), "{on_terminal}");
+    assert!(stack.state().updates.is_empty());
+}
+
+#[tokio::test]
+async fn new_filter_is_stored_in_ascii() {
+    let stack = Stack::start().await;
+    stack.put_record("key", r#"{"größe":"🍵"}"#).await;
+    let filter = r#"{"data":{"größe":["🍵"]}}"#;
+    let updated = stack.scripted(&format!("set Filter={filter}"), 0).await;
+    assert!(updated.stdout.contains("The filter matches 1 of 1 record"), "{updated}");
+    let escaped = r#"{"data":{"gr\u00f6\u00dfe":["\ud83c\udf75"]}}"#;
+    assert_eq!(stack.state().parameters["Filter"], escaped);
+
+    // Neither a repeat changes the stack, nor the listed value of a filter that was deployed without escapes.
+    stack.scripted(&format!("set Filter={filter}"), 0).await;
+    stack.give("Filter", "FILTER", filter);
+    stack.scripted(&format!("set Filter={filter}"), 0).await;
+    assert_eq!(stack.state().updates.len(), 1);
 }
