@@ -1,26 +1,6 @@
 //! Whole errors, so that a contradiction between their lines can be seen.
 
-use clap::Parser;
-
 use super::*;
-use crate::cli::operator::redrive::KeptFile;
-use crate::time::Timestamp;
-
-const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:failed";
-const FIFO: &str = "arn:aws:sqs:us-east-1:123456789012:failed.fifo";
-const BUCKET: &str = "arn:aws:s3:::failed";
-const FILE: &str = "skipped";
-
-#[derive(Parser)]
-struct CommandLine {
-    #[arg(long)]
-    function: Option<String>,
-    /// Stands for the reader's setting.
-    #[arg(long)]
-    transactions: bool,
-    #[command(flatten)]
-    arguments: RedriveArguments,
-}
 
 struct Case {
     from: &'static str,
@@ -33,42 +13,13 @@ struct Case {
 
 fn check(cases: impl IntoIterator<Item = Case>) {
     for Case { from, options, kind, state, expected } in cases {
-        let line =
-            CommandLine::try_parse_from(["redrive"].into_iter().chain(options.split(' '))).unwrap();
-        let source = from
-            .parse()
-            .map_or_else(|_| RedriveSource::File(from.into()), RedriveSource::Destination);
-        let advisor = Advisor {
-            arguments: &line.arguments,
-            from: &source,
-            is_pipe: from == "-",
-            has_function: line.function.is_some(),
-            can_edit_doubts: !line.transactions,
-            state,
-        };
-        let lines = advisor.advise(ToolError::new(Exit::Failed, "failed").with_kind(kind)).lines();
+        let lines = with_advisor(from, options, state, |it| it.advise(failure(kind)).lines());
         assert_eq!(
             Vec::from_iter(lines[1..].iter().map(|line| line.trim())),
             Vec::from_iter(expected.trim().lines().map(str::trim)),
             "{options} from {from}"
         );
     }
-}
-
-fn begun() -> StateAtFailure {
-    StateAtFailure { has_begun: true, ..StateAtFailure::default() }
-}
-
-fn records() -> ErrorKind {
-    ErrorKind::Records { batch: "7".into() }
-}
-
-fn unreadable() -> ErrorKind {
-    ErrorKind::Unreadable { batch: "7".into() }
-}
-
-fn saved() -> Rest {
-    Rest::Saved(KeptFile { path: "kept".into(), records: 5, lines: [("7".into(), 1)].into() })
 }
 
 #[test]
