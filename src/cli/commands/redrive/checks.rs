@@ -1,14 +1,26 @@
 //! The checks of all collected batches together (§risks-need-consent). They print nothing and ask nothing.
+//!
+//! A dry run, both editors and the delivery share this one list, so that a prediction cannot drift from the delivery.
+//! Each check judges what `--apply` would do, also where a dry run's target and marks differ from those of a delivery.
 
 use super::apply::Applier;
 use super::mapping::{MappingFunctions, other_function_warning};
-use super::{renamed, warnings};
+use super::{renamed, repeats, warnings};
 use crate::cli::operator::redrive::{
     Redrive, RedriveSource, Unconfirmed, Worklist, needs_transactions,
 };
 use crate::cli::operator::{ErrorKind, Exit, ToolError};
 use crate::cli::output::consent::has_yes;
 use crate::subscription::transactions::check_table;
+
+/// When the checks are made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Moment {
+    /// In a dry run, or before an editor opens.
+    Beforehand,
+    /// Before the first delivery, and again in each pass of `--unpark`.
+    Delivery,
+}
 
 /// What the checks have found, up to their first refusal. The fields are in the order in which they are shown.
 #[derive(Default)]
@@ -21,8 +33,20 @@ pub(super) struct Findings {
 
 /// A risk that the operator must accept.
 pub(super) enum Question {
+    /// A queue or bucket has batches from the mapping of this function, which may not be the handler.
+    OtherFunction(String),
     /// A file has batches without a receipt, of which this text warns.
     NoReceipt(String),
+}
+
+impl Question {
+    /// The warning that precedes the question.
+    pub(super) fn warning(&self) -> String {
+        match self {
+            Self::OtherFunction(function) => other_function_warning(function),
+            Self::NoReceipt(warning) => warning.clone(),
+        }
+    }
 }
 
 /// Why the checks have ended early.
@@ -43,14 +67,19 @@ impl Stop {
 }
 
 /// Makes all checks of the batches that `redrive` has collected.
-pub(super) async fn check(applier: &Applier<'_>, redrive: &mut Redrive<'_>) -> Findings {
-    let mut checks = Checks { applier, findings: Findings::default() };
+pub(super) async fn check(
+    applier: &Applier<'_>,
+    redrive: &mut Redrive<'_>,
+    moment: Moment,
+) -> Findings {
+    let mut checks = Checks { applier, moment, findings: Findings::default() };
     let stop = checks.all(redrive).await.err();
     Findings { stop, ..checks.findings }
 }
 
 struct Checks<'a> {
     applier: &'a Applier<'a>,
+    moment: Moment,
     findings: Findings,
 }
 
@@ -65,7 +94,7 @@ impl Checks<'_> {
         self.marks(redrive).await
     }
 
-    /// Refuses, warns of or names the functions whose mappings gave batches up. A FIFO queue may show more batches
+    /// Refuses, asks about or names the functions whose mappings gave batches up. A FIFO queue may show more batches
     /// later, but Lambda accepts no such queue as a mapping's destination.
     fn mapping_function(&mut self, list: &Worklist) -> Result<(), ToolError> {
         let applier = self.applier;
@@ -74,10 +103,12 @@ impl Checks<'_> {
             return Ok(());
         }
         let Some(function) = applier.other_function(list)? else { return Ok(()) };
-        // With `--edit`, a function that appears after the editor has opened is refused: the operator can no longer cancel.
-        if !applier.asks_about_function() && !applier.arguments.edit {
+        if self.moment == Moment::Beforehand {
+            self.findings.questions.push(Question::OtherFunction(function.to_owned()));
+        } else if !applier.asks_about_function() && !applier.arguments.edit {
             self.findings.warnings.push(other_function_warning(function));
         } else if applier.confirmed_function.as_deref() != Some(function) {
+            // After an editor, not even `--yes` accepts a new function, because the operator can no longer cancel.
             let text = format!(
                 "a batch from the mapping of {function} has just appeared: repeat this command"
             );
@@ -108,10 +139,14 @@ impl Checks<'_> {
         let is_answered = has_yes()
             || arguments.replay
             || Unconfirmed::from(arguments.unconfirmed) == Unconfirmed::Apply;
+        // Any question came before the editor. The edited file may have more such batches, but only those of a mapping,
+        // which had a question of their own.
+        let follows_editor = arguments.edit && self.moment == Moment::Delivery;
         match from {
-            _ if is_answered || self.applier.target.file().is_some() => {
+            _ if is_answered || self.applier.only_moves_records() => {
                 self.findings.warnings.push(warning);
             }
+            RedriveSource::File(_) if follows_editor => self.findings.warnings.push(warning),
             RedriveSource::File(_) => self.findings.questions.push(Question::NoReceipt(warning)),
             // A question would hide the messages that were collected.
             RedriveSource::Destination(_) => {
@@ -125,7 +160,7 @@ impl Checks<'_> {
     /// Fails if the batches need transactions, and those are off or cannot work.
     async fn transactions(&self, redrive: &mut Redrive<'_>) -> Result<(), Stop> {
         let Applier { session, arguments, .. } = *self.applier;
-        if self.applier.target.file().is_some() {
+        if self.applier.only_moves_records() {
             return Ok(());
         }
         let transactions = session.transactions();
@@ -144,13 +179,19 @@ impl Checks<'_> {
         }
         // If there are marks, their refusal names this risk too. `--unconfirmed delete` then passes over the marked batches,
         // and stops at the first record that needs transactions.
-        if redrive.has_marks().await.map_err(Stop::UnreadMarks)? {
+        let reads_marks = repeats::choice_for_marks(arguments) != Unconfirmed::Apply;
+        if reads_marks && redrive.has_marks().await.map_err(Stop::UnreadMarks)? {
             return Ok(());
         }
         Err(Stop::Refusal(needs_transactions()))
     }
 
     async fn marks(&self, redrive: &mut Redrive<'_>) -> Result<(), Stop> {
+        // A dry run reads the marks whatever its options say, in order to list them.
+        let has_chosen = repeats::choice_for_marks(self.applier.arguments) != Unconfirmed::Keep;
+        if has_chosen || self.applier.only_moves_records() {
+            return Ok(());
+        }
         redrive.require_no_marks().await.map_err(Stop::from_marks)
     }
 }

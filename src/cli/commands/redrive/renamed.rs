@@ -16,7 +16,7 @@ pub(super) fn require_no_batches(applier: &Applier<'_>, list: &Worklist) -> Resu
     let unparks = applier.arguments.unpark;
     // Without parking, no order is promised. A file target only moves the records.
     let overtakes = applier.has_parking()
-        && applier.target.file().is_none()
+        && !applier.only_moves_records()
         && !list.batches.is_empty()
         && list.is_preceded_by(name);
     let can_be_confirmed = !(unparks && is_of_handler);

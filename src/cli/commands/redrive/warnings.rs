@@ -2,6 +2,7 @@
 //! and whether a question or a refusal follows.
 
 use super::apply::Applier;
+use super::handler::Recipient;
 use crate::cli::operator::ToolError;
 use crate::cli::operator::receipts::has_receipts;
 use crate::cli::operator::redrive::{HandlingSettings, RedriveSource, Unconfirmed, Worklist};
@@ -76,12 +77,12 @@ pub(super) fn other_handler_of_batches(applier: &Applier<'_>, list: &Worklist) -
     other_function(list, target).map(|own| deletion(applier, own))
 }
 
-/// Whether the records are lost unless the reader's own handler gets them.
+/// Whether the records are lost unless the reader's own handler gets them. False if a dry run has no handler to judge.
 fn needs_own_handler(applier: &Applier<'_>) -> bool {
-    let Applier { session, survey, from, target, .. } = *applier;
+    let Applier { session, survey, from, recipient, .. } = *applier;
     // With windows, a redrive refuses the reader's own function. A file keeps its records, and so does `jsonl:`.
     let has_windows = !session.known_window_length(survey.consumption.as_ref()).is_zero();
-    matches!(from, RedriveSource::Destination(_)) && target.file().is_none() && !has_windows
+    matches!(from, RedriveSource::Destination(_)) && recipient == Recipient::Handler && !has_windows
 }
 
 fn deletion(applier: &Applier<'_>, own: &str) -> String {

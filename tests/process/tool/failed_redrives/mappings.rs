@@ -12,7 +12,7 @@ pub(super) const EDITOR_OPENS: &str = "Waiting for the editor";
 const WARNING: &str = "DELIVERS them";
 
 /// Each function's mapping has given up one record, whose number is its batch's id. The handler is `worker`.
-async fn failures_of(functions: &[Option<&str>]) -> Incident {
+pub(super) async fn failures_of(functions: &[Option<&str>]) -> Incident {
     let incident =
         Incident::start(1).await.with("LEASEHOLD_ON_FAILURE", QUEUE.trim_start_matches("--from "));
     for (number, function) in (1..).zip(functions) {

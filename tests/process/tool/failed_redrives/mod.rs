@@ -5,6 +5,7 @@
 
 mod calls;
 mod causes;
+mod checks;
 mod copies;
 mod destination;
 mod drops;

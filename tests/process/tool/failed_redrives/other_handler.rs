@@ -6,7 +6,7 @@ use super::*;
 const WARNING: &str = "the second gets them TWICE";
 const LOSS: &str = "NEVER gets them";
 
-async fn failure_in(function: Option<&str>) -> Incident {
+pub(super) async fn failure_in(function: Option<&str>) -> Incident {
     let incident = Incident::start(1).await;
     let function = function.map(|name| format!("{FUNCTION}:{name}").into());
     incident.store(&FailedBatch { function, ..incident.batch(0, &[1], &[]) });

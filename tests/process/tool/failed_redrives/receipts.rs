@@ -15,7 +15,7 @@ impl Incident {
     }
 
     /// Stores a batch as a run with transactions does.
-    async fn store_with_receipt(&self, numbers: &[u64], wrong: &[u64]) {
+    pub(super) async fn store_with_receipt(&self, numbers: &[u64], wrong: &[u64]) {
         self.store(&self.with_receipt(self.own_batch(0, numbers, wrong)).await);
     }
 
