@@ -44,6 +44,9 @@ fn for_cause(advisor: &Advisor<'_>, error: &ToolError) -> Vec<Step> {
             vec![Step::RestoreObject, Step::SkipArchived { batch: next_id(advisor, batch) }]
         }
         ErrorKind::Marked => for_marks(advisor.next().edit && advisor.can_edit_doubts),
+        // During a pause, the error names `resume`, which must not be the only command in it.
+        ErrorKind::EditCancelled if state.is_paused => vec![Step::RepeatBeforeResuming],
+        ErrorKind::EditCancelled => Vec::new(),
         ErrorKind::NotShown => vec![Step::EditNextRecords, Step::ContinueWithoutEditor],
         ErrorKind::TooOldToReplay { batches } => {
             vec![Step::SkipOldBatches { batches: batches.clone() }, Step::RepairOldBatches]

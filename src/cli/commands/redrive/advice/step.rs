@@ -49,7 +49,8 @@ pub(super) enum Step {
     DeliverMarked { edit: bool },
     PassOverMarked { edit: bool },
 
-    // The editor has not shown all batches.
+    // The edit was cancelled, or the editor has not shown all batches.
+    RepeatBeforeResuming,
     EditNextRecords,
     ContinueWithoutEditor,
 
@@ -129,6 +130,10 @@ impl Wording<'_> {
                 self.settling(UnconfirmedAction::Delete, edit)
             ),
 
+            Step::RepeatBeforeResuming => format!(
+                "repeat the redrive with {}. Resume only afterwards, or newer records can overtake these",
+                self.arguments.hint(&self.next)
+            ),
             Step::EditNextRecords => {
                 "to see the next records in the editor, repeat this command".to_owned()
             }

@@ -109,6 +109,8 @@ fn steps_for_other_causes() {
         (QUEUE, "--apply", Marked, begun(), marks(false)),
         (QUEUE, "--apply --edit", Marked, begun(), marks(true)),
         (QUEUE, "--apply --edit --transactions", Marked, begun(), marks(false)),
+        (FILE, "--apply --edit", EditCancelled, StateAtFailure::default(), vec![]),
+        (FILE, "--apply --edit", EditCancelled, state(|it| it.is_paused = true), vec![RepeatBeforeResuming]),
         (QUEUE, "--apply --edit", NotShown, begun(), vec![EditNextRecords, ContinueWithoutEditor]),
 
         (QUEUE, "--apply", NotPaused, begun(), vec![DeliverOutOfOrder, Pause]),
