@@ -45,7 +45,7 @@ async fn settings_that_rule_a_replay_out() {
     let tool = for_function_at(&stack.world, arn, variables).await;
     stack.tool = tool.with("AWS_ENDPOINT_URL", stack.storage.url()).with("PATH", "/usr/bin:/bin");
     let options = format!("--function reader --table {TABLE} --from {EXPORT} -- true");
-    assert_refused(&stack, &options, "does not go by these rows").await;
+    assert_refused(&stack, &options, "the reader uses another lease table or namespace").await;
 }
 
 async fn parked_keys() {
