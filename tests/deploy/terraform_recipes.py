@@ -1,4 +1,4 @@
-"""Removes and renames a reader as the Terraform module's README says, and runs the reader's binary: `make terraform`."""
+"""Removes and renames a reader as the module's README says, and runs the reader's binary: `make terraform`."""
 
 import re
 

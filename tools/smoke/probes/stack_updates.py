@@ -103,7 +103,7 @@ class SmallStack:
             raise Unexpected("; ".join([str(error), *self.reasons()[:QUOTED_REASONS]])) from error
 
     def reasons(self) -> list[str]:
-        """The reasons in the events of the latest creation or update. The earliest is first, as it causes the others."""
+        """The reasons in the events of the latest creation or update. The earliest, which is the cause, is first."""
         reasons = []
         for event in self.cloudformation.describe_stack_events(StackName=self.name)["StackEvents"]:
             resource = event["LogicalResourceId"]
