@@ -64,7 +64,7 @@ class TwoStacks(Scenario):
     def pause_and_rewind(self, emulator):
         emulator.step("pause, rewind and resume")
         readme = manual.blocks((ROOT / "README.md").read_text("utf-8"))
-        [status] = (command for block in readme for command in block if command.endswith(" status"))
+        [status] = {command for block in readme for command in block if command.endswith(" status")}
         pause, resume = manual.block_with("README.md", " pause")
         emulator.wait_for("a held shard", lambda: "1 held by" in emulator.run(status))
         emulator.run(pause)
