@@ -39,7 +39,6 @@ pub(super) fn exceeds_limit(error_type: Option<&str>, message: &str) -> bool {
 }
 
 /// [`exceeds_limit`] for a root error in a lease row.
-#[cfg(feature = "cli")]
 pub(crate) fn text_exceeds_limit(root_error: &str) -> bool {
     let (error_type, text) = type_and_text(root_error);
     text.starts_with(super::TIMED_OUT) || exceeds_limit(error_type, text)
@@ -47,7 +46,6 @@ pub(crate) fn text_exceeds_limit(root_error: &str) -> bool {
 
 /// Whether Lambda's root error says that the handler's process chose to exit. Then a record is a likelier cause than a
 /// lack of memory. This decides only the order of advice: [`exceeds_limit`] holds for such an exit too.
-#[cfg(feature = "cli")]
 pub(crate) fn text_is_own_exit(root_error: &str) -> bool {
     let (None | Some("Runtime.ExitError"), text) = type_and_text(root_error) else { return false };
     let status = text
@@ -59,13 +57,11 @@ pub(crate) fn text_is_own_exit(root_error: &str) -> bool {
 }
 
 /// Whether a process has chosen this status. A shell or another wrapper reports a signal as 128 plus its number.
-#[cfg(feature = "cli")]
 pub(crate) fn is_own_exit_status(status: i32) -> bool {
     status < 128
 }
 
 /// The type and the whole text of a root error: `TYPE: MESSAGE`, either part alone, or the type of a redacted error.
-#[cfg(feature = "cli")]
 fn type_and_text(root_error: &str) -> (Option<&str>, &str) {
     let text = root_error.trim_end_matches(super::WITHHELD).trim_end();
     let head = text.split_once(": ").map_or(text, |(head, _)| head);

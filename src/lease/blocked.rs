@@ -79,7 +79,6 @@ pub(crate) struct Blocked {
 
 impl Blocked {
     /// Whether the records cannot be given up because the shard has no room to park their keys.
-    #[cfg(feature = "cli")]
     pub(crate) fn is_at_parking_limit(&self) -> bool {
         self.cause == BlockedBy::Destination && self.error.contains(NO_ROOM_TO_PARK)
     }

@@ -62,7 +62,6 @@ pub enum Test {
 
 impl Condition {
     /// The condition that the lease and its checkpoint have not changed since the row was `seen`.
-    #[cfg(feature = "cli")]
     pub(crate) fn unchanged(seen: &super::Row) -> Self {
         let owner = is(OWNER, seen.owner.as_ref());
         let checkpoint = is(CHECKPOINT, seen.checkpoint.as_ref());

@@ -87,7 +87,6 @@ impl Default for ExpiryEvidence {
 
 impl ExpiryEvidence {
     /// One listing is enough, for a reader that stores no position.
-    #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the tool uses it"))]
     pub(crate) const NONE: Self = Self { confirmed_after: Duration::ZERO };
 
     /// The threshold for a run of this duration. It is lower for a short run, which must also reach a decision.

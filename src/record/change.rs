@@ -78,7 +78,6 @@ pub(crate) fn sequence_text(record: &Record) -> Option<Cow<'_, str>> {
 }
 
 /// Whether `record` came from a DynamoDB stream, for code that does not know its stream.
-#[cfg(feature = "cli")]
 pub(crate) fn is_change(record: &Record) -> bool {
     let is_item_key = |key: &str| key.starts_with('{') || key.starts_with("md5:");
     record.partition_key.as_deref().is_some_and(is_item_key)
@@ -86,7 +85,6 @@ pub(crate) fn is_change(record: &Record) -> bool {
 }
 
 /// Whether the key attribute `name` of a change has one of these values. Without a name, any key attribute may.
-#[cfg(feature = "cli")]
 pub(crate) fn has_key_value(record: &Record, name: Option<&str>, values: &[String]) -> bool {
     let Ok(outline) = serde_json::from_slice::<Outline<'_>>(&record.data) else { return false };
     outline.dynamodb.keys.iter().any(

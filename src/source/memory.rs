@@ -104,7 +104,7 @@ impl MemoryStream {
     }
 
     /// Closes a shard as a table does, and returns the id of its only child.
-    #[cfg(all(test, feature = "cli"))]
+    #[cfg(test)]
     pub(crate) fn roll_over(&self, shard: &str) -> String {
         let mut state = self.state();
         let range = state.close(shard);

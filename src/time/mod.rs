@@ -6,7 +6,6 @@
 mod parse;
 
 pub use parse::InvalidTime;
-#[cfg(feature = "cli")]
 pub(crate) use parse::parse_age;
 
 use std::fmt;

@@ -63,7 +63,6 @@ impl FromStr for Timestamp {
 }
 
 /// Parses an age: `2h ago`, `-2h`, `10m` or `now`.
-#[cfg(feature = "cli")]
 pub(crate) fn parse_age(text: &str) -> Option<std::time::Duration> {
     millis_ago(text.trim()).map(|millis| std::time::Duration::from_millis(millis.unsigned_abs()))
 }

@@ -52,7 +52,6 @@ impl Signals {
 
     /// Also listens for SIGHUP, unless it is ignored, as under `nohup`. It is reported only as the first signal, because
     /// a terminal that closes may send it twice.
-    #[cfg(feature = "cli")]
     pub(crate) fn listen_with_hangup() -> io::Result<Self> {
         let hangup = (!is_hangup_ignored()).then(|| signal(SignalKind::hangup())).transpose()?;
         Ok(Self { hangup, ..Self::listen()? })
@@ -104,7 +103,6 @@ impl Signals {
 
 /// Only Linux shows the ignored signals to safe code; SIGHUP is the lowest bit. Elsewhere, a process whose output
 /// goes to no terminal is taken to run under `nohup`, which redirects it.
-#[cfg(feature = "cli")]
 fn is_hangup_ignored() -> bool {
     use std::io::IsTerminal;
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

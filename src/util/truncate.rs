@@ -27,7 +27,6 @@ pub(crate) fn cut(text: impl Into<String>, limit: usize) -> String {
 }
 
 /// Joins the first `limit` of the `names`, and counts the others, as in "a, b, and 3 more".
-#[cfg(feature = "cli")]
 pub(crate) fn cut_list(mut names: Vec<String>, limit: usize, separator: &str) -> String {
     if names.len() > limit {
         let more = names.split_off(limit).len();

@@ -9,7 +9,7 @@ pub(crate) fn visit() {
 }
 
 /// The visits on this thread since the last call.
-#[cfg(all(test, feature = "cli"))]
+#[cfg(test)]
 pub(crate) fn take_visits() -> usize {
     tests::VISITS.take()
 }

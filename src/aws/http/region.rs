@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue};
 pub(super) struct SigningRegion(Option<HeaderValue>);
 
 #[derive(Clone)]
-struct RequestRegion(#[cfg_attr(not(feature = "cli"), expect(dead_code))] String);
+struct RequestRegion(String);
 
 impl SigningRegion {
     pub(super) fn of(request: &HeaderMap) -> Self {
@@ -33,7 +33,6 @@ impl SigningRegion {
 }
 
 /// The region that sent an error response, if it came through this crate's HTTP client.
-#[cfg(feature = "cli")]
 pub(crate) fn region_of(response: &HttpResponse) -> Option<&str> {
     response.extension::<RequestRegion>().map(|region| region.0.as_str())
 }

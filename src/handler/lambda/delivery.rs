@@ -2,7 +2,6 @@
 //! or under the tool's Runtime API.
 
 use super::failure;
-#[cfg(feature = "cli")]
 pub(crate) use super::failure::failed as function_error;
 use super::request::{REQUEST_LIMIT, fitting, next_request};
 use crate::esm::EventSource;

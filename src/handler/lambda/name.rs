@@ -45,7 +45,6 @@ impl<'a> FunctionName<'a> {
     }
 
     /// Its alias or version.
-    #[cfg(feature = "cli")]
     pub(crate) fn qualifier(&self) -> Option<&'a str> {
         self.qualifier
     }
@@ -57,7 +56,6 @@ impl<'a> FunctionName<'a> {
     }
 
     /// Whether `arn` has the account and region that this name specifies, if it specifies any.
-    #[cfg(feature = "cli")]
     pub(crate) fn is_located_as(&self, arn: &str) -> bool {
         let found = FunctionName::parse(arn);
         let (account, region) = found.map_or((None, None), |found| (found.account, found.region));
@@ -65,7 +63,6 @@ impl<'a> FunctionName<'a> {
     }
 
     /// Whether `arn` may be this function's, whatever their aliases or versions.
-    #[cfg(feature = "cli")]
     pub(crate) fn may_be(&self, arn: &str) -> bool {
         FunctionName::parse(arn).is_some_and(|found| found.name == self.name)
             && self.is_located_as(arn)

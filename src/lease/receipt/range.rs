@@ -40,7 +40,6 @@ impl RecordRange {
     }
 
     /// Whether all of `record` lies in the range.
-    #[cfg(feature = "cli")]
     pub(crate) fn contains(&self, record: &Record) -> bool {
         let Self { first, last, .. } = self;
         let user = record.sub_sequence;

@@ -22,12 +22,10 @@ pub(in crate::lease) fn write_action(text: &mut Vec<u8>, action: &TransactWriteI
     serde_json::to_writer(text, &Json(action)).expect(INFALLIBLE);
 }
 
-#[cfg(any(feature = "lambda", feature = "cli"))]
 pub(crate) fn action(action: &TransactWriteItem) -> serde_json::Value {
     serde_json::to_value(Json(action)).expect(INFALLIBLE)
 }
 
-#[cfg(feature = "cli")]
 pub(crate) fn item(item: &Item) -> serde_json::Map<String, serde_json::Value> {
     let value = |member| serde_json::to_value(Json(member)).expect(INFALLIBLE);
     item.iter().map(|(name, member): (_, &AttributeValue)| (name.clone(), value(member))).collect()
