@@ -6,6 +6,7 @@ mod findings;
 mod pages;
 mod questions;
 mod refusals;
+mod unopened;
 mod updates;
 
 use std::sync::{Arc, Mutex, MutexGuard};
