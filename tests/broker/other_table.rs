@@ -129,6 +129,7 @@ struct Stack {
     handler: Option<&'static str>,
     subscription: Subscription,
     run_time: Duration,
+    relay: Option<Duration>,
 }
 
 /// A function that has this table, and sends all records to the function `worker`.
@@ -139,6 +140,7 @@ fn stack(table: &'static str) -> Stack {
         handler: Some("worker"),
         subscription: Subscription::new(name()).start_at(Position::TrimHorizon),
         run_time: 15 * MINUTE,
+        relay: None,
     }
 }
 
@@ -208,7 +210,10 @@ impl Account {
         let handler = Noting { function: stack.handler, notes: notes.clone() };
         let broker = Broker::new(stream.clone(), store).clock(clock.clone());
         let owner = stack.reader.map_or_else(|| OwnerId::unique("service"), tick_of);
-        let run = Run::lasting(stack.run_time).stop_when_caught_up(true).owner(owner);
+        let mut run = Run::lasting(stack.run_time).stop_when_caught_up(true).owner(owner);
+        if let Some(horizon) = stack.relay {
+            run = run.relay(horizon);
+        }
         broker.subscribe(stack.subscription.clone(), handler).run(run).await.map(drop)
     }
 
@@ -355,6 +360,34 @@ async fn failed_search_skips_no_record_that_arrives_during_it() {
             }
         }
     }
+}
+
+#[seeded::test]
+async fn pause_does_not_cut_a_slow_search_short() {
+    let account = Account::new(1);
+    account.fail(|_| Meets::Silence);
+    let pause = async |edit| {
+        let (key, edits) = (LeaseKey::stream(None, STREAM), [("paused", edit)]);
+        let table = account.table("new");
+        table.update_annotated(&key, &Condition::Always, &Change::default(), &edits).await.unwrap();
+    };
+    let from_latest = Subscription::new(name()).start_at(Position::Latest);
+    let reader = Stack { subscription: from_latest, ..renamed() };
+
+    pause(Edit::Set(Value::text("by an operator"))).await;
+    assert!(account.handled(&reader).await.is_empty());
+    account.put("during the pause");
+    sleep(10 * MINUTE).await;
+    pause(Edit::Remove).await;
+    assert_eq!(account.handled(&reader).await, ["during the pause"]);
+}
+
+#[seeded::test]
+async fn slow_search_ends_before_a_short_relay_gives_up() {
+    let account = Account::new(1);
+    account.fail(|_| Meets::Silence);
+    account.put("a");
+    assert_eq!(account.handled(&Stack { relay: Some(SECOND), ..renamed() }).await, ["a"]);
 }
 
 #[seeded::test]

@@ -41,6 +41,8 @@ pub(super) struct StreamCalls {
     /// While the stream is being opened: the call in progress, and its start.
     opening: Mutex<Option<(Call, Instant)>>,
     failures: Mutex<BTreeMap<Call, FailureTracker>>,
+    /// Locked while the stream is opened for the first time. A pause waits for that to end.
+    pub(super) first_opening: tokio::sync::Mutex<()>,
 }
 
 impl StreamCalls {
@@ -52,6 +54,7 @@ impl StreamCalls {
             key: context.stream_key(),
             opening,
             failures: Mutex::default(),
+            first_opening: tokio::sync::Mutex::default(),
         }
     }
 
