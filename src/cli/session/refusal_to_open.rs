@@ -107,16 +107,17 @@ impl Unopened<'_> {
         // Each remedy follows its condition, because the tool cannot see whether the other reader has stopped for good.
         let remedies = vec![
             format!(
-                "If that table's reader still runs, delete one of the two readers. If both are meant to get every \
-                 record, {}",
+                "If that table's reader still reads this stream, delete one of the two readers. If both are meant to \
+                 get every record, {}",
                 self.namespace_advice()
             ),
             format!(
-                "If that reader is gone, and this one has not read the stream since, {}",
+                "If that reader no longer reads this stream, and this one has not read the stream since, {}",
                 self.advice_to_continue(&table)
             ),
             format!(
-                "If that reader is gone, and you want to start afresh, which SKIPS or REPEATS records, {}",
+                "If that reader no longer reads this stream, and you want to start afresh, which SKIPS or REPEATS \
+                 records, {}",
                 self.reset_advice()
             ),
             format!(

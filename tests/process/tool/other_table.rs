@@ -99,9 +99,12 @@ async fn status_and_check_give_each_remedy_after_its_condition() {
         let check = site.scripted("check", 5).await.stderr;
         for text in [problem["message"].as_str().unwrap(), &check] {
             for (condition, remedy) in [
-                ("still runs, delete one", "set --wait Namespace=NAME".to_owned()),
+                ("still reads this stream, delete one", "set --wait Namespace=NAME".to_owned()),
                 (TO_CONTINUE, format!("set --wait ExistingLeaseTable={OLD}")),
-                ("is gone, and you want to start afresh", "reset --to latest --apply".to_owned()),
+                (
+                    "this stream, and you want to start afresh",
+                    "reset --to latest --apply".to_owned(),
+                ),
             ] {
                 assert_eq!(
                     command_after(text, condition),
