@@ -7,6 +7,7 @@ use super::{CheckArguments, Schedule, reader_variables, settings};
 use crate::cli::filter_report::{Counts, FilterReport, Samples};
 use crate::cli::finding::{Finding, Severity};
 use crate::cli::operator::backfill::DynamoTables;
+use crate::cli::operator::check::fan_out::consumer_resource;
 use crate::cli::operator::check::settings::SettingProblems;
 use crate::cli::operator::check::{self, Access, Probe};
 use crate::cli::operator::pause_state::PauseState;
@@ -14,7 +15,7 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError, clean, recreated};
 use crate::cli::output::hint::Hint;
 use crate::cli::output::text::count;
-use crate::cli::session::variables::{FILTER, STREAMS};
+use crate::cli::session::variables::{CONSUMER, FILTER, STREAMS};
 use crate::cli::session::{DescribedStream, Session};
 use crate::config::HandlerSetting;
 use crate::destination::{DestinationArn, OnFailure, Service};
@@ -45,14 +46,19 @@ pub(in crate::cli::commands) struct Examination {
 }
 
 impl Examination {
-    /// The findings, and one for each resource whose first failed probe was not denied. A denial of the operator's
-    /// credentials says nothing about the reader's role, and the later probes may fail only because of it.
-    pub(in crate::cli::commands) fn into_findings(self, session: &Session) -> Vec<Finding> {
+    /// The findings, and one for each resource's first failed probe. A denial of the operator's credentials says
+    /// nothing about the reader's role, so it gets the severity `denial`, or no finding. The resource's later probes may
+    /// fail only because of the first.
+    pub(in crate::cli::commands) fn into_findings(
+        self,
+        session: &Session,
+        denial: Option<&Severity>,
+    ) -> Vec<Finding> {
         let mut failed_resources = HashSet::new();
         let mut findings = Vec::new();
         for Probe { action, resource, access } in self.probes {
             let (severity, error) = match access {
-                Access::Failed(error) => (severity_of(&error), error),
+                Access::Failed(error) => (severity_of(&error).or_else(|| denial.cloned()), error),
                 Access::Unusable(error) => (Some(Severity::Warning), error),
                 Access::Allowed | Access::Likely | Access::Untried => continue,
             };
@@ -89,8 +95,12 @@ fn severity_of(failure: &ToolError) -> Option<Severity> {
     }
 }
 
-/// A probe names only the stream's name, which streams of other regions and accounts can have too.
+/// A probe names only the stream's name, which streams of other regions and accounts can have too. It does not
+/// name the consumer at all.
 fn probe_subject(session: &Session, resource: String) -> String {
+    if session.contexts.iter().any(|context| resource == consumer_resource(&context.stream)) {
+        return format!("{resource}: {:?}", session.variables.get(CONSUMER));
+    }
     let mut streams = session.contexts.iter().map(|context| &context.stream);
     let stream = streams.find(|stream| resource == format!("stream {stream}"));
     stream.map_or(resource, |stream| format!("stream {stream:?}"))

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use super::hidden::Hidden;
 use crate::cli::operator::stack::Function;
 use crate::cli::operator::{ToolError, rollout};
 use crate::cli::output::hint::Hint;
@@ -22,21 +23,23 @@ pub(super) async fn for_old_runs(
     account: &Account,
     function: &str,
     is_disabled: bool,
+    hidden: &Hidden,
 ) -> Result<(), ToolError> {
     let _display = ProgressDisplay::start("Waiting for the old runs to release their shards");
+    let on_outage = |error: &ToolError| note_outage(&hidden.mask_error(error.clone()));
     let changed_at = if is_disabled {
         Timestamp::from_millis(i64::MAX)
     } else {
-        rollout::last_change(&account.aws, function, note_outage).await?
+        rollout::last_change(&account.aws, function, on_outage).await?
     };
     // The old runs hold the rows that the variables from before the update name.
     let session = account.session(account.variables.clone(), None)?;
-    rollout::wait_for_old_runs(&session.contexts, changed_at, note_outage).await
+    rollout::wait_for_old_runs(&session.contexts, changed_at, on_outage).await
 }
 
 /// Suggests `check --wait` if the `function` would skip a record that arrives now. `set` does not wait for that itself,
 /// because the run that opens the stream may never come.
-pub(super) async fn note_unopened_streams(account: &Account, function: &str) {
+pub(super) async fn note_unopened_streams(account: &Account, function: &str, hidden: &Hidden) {
     // The change has succeeded, so a failed read must not fail the command.
     let Ok(Ok(streams)) = timeout(LOOK_LIMIT, unopened_streams(account, function)).await else {
         return;
@@ -45,7 +48,7 @@ pub(super) async fn note_unopened_streams(account: &Account, function: &str) {
         note(format!(
             "no run has opened {} yet. The reader starts at latest, so it skips the records that arrive until then. \
              Before you start a producer, run {}",
-            streams.join(", "),
+            hidden.mask(&streams.join(", ")),
             Hint::new("check").word("--wait")
         ));
     }

@@ -8,10 +8,15 @@ use crate::cli::operator::retry::retry;
 use crate::cli::operator::{Exit, StreamContext, ToolError};
 use crate::source::fan_out::api::{Interruption, RegisteredConsumer};
 use crate::source::fan_out::choice::ConsumerChoice;
-use crate::source::{SourceError, Start};
+use crate::source::{SourceError, Start, StreamName};
 
 /// A subscription to a real shard would take it from the run that reads it (§check-changes-nothing).
 const NO_SHARD: &str = "shardId-999999999999";
+
+/// How the probes name the consumer of this `stream`.
+pub(crate) fn consumer_resource(stream: &StreamName) -> String {
+    format!("the consumer of stream {stream}")
+}
 
 /// `variables` are the function's.
 pub(crate) async fn probes(
@@ -22,7 +27,7 @@ pub(crate) async fn probes(
     let Some(setting) = setting else { return Vec::new() };
     let mut probes = Vec::new();
     for context in contexts {
-        let resource = format!("the consumer of stream {}", context.stream);
+        let resource = consumer_resource(&context.stream);
         let consumer = find_consumer(context, setting).await;
         let access = match &consumer {
             Ok(consumer) => try_subscription(context, consumer).await,

@@ -85,5 +85,7 @@ async fn access(context: &StreamContext, action: TransactWriteItem) -> Access {
         (_, Some(Meaning::Missing)) => Exit::NotFound,
         _ => Exit::Failed,
     };
-    Access::Failed(ToolError::new(exit, cancellation.to_string()))
+    let is_transient =
+        matches!(cancellation.reason(), CancelReason::Throttled | CancelReason::Unanswered);
+    Access::Failed(ToolError { is_transient, ..ToolError::new(exit, cancellation.to_string()) })
 }
