@@ -94,6 +94,29 @@ async fn resource_that_is_missing_already_blocks_no_change() {
 }
 
 #[tokio::test]
+async fn resource_that_is_denied_at_present_may_be_missing_already() {
+    let stack = Stack::start().await;
+    stack.world.kinesis.create_stream("refunds", 1).await;
+    stack.give("StreamName", "STREAMS", "orders,missing");
+    // The new settings are tried first, and find the stream missing.
+    let proxy = &stack.world.kinesis_proxy;
+    let describe = || Rule::on("DescribeStreamSummary").containing("missing");
+    let first = proxy
+        .rule(describe().answer(Error::new(400, "ResourceNotFoundException", "not found")).once());
+    let later = proxy.rule(describe().answer(Error::denied_kinesis("DescribeStreamSummary")));
+    stack.assert_passes("StreamName=orders,missing,refunds").await;
+    assert!(first.hits() == 1 && later.hits() > 0);
+}
+
+#[tokio::test]
+async fn second_missing_consumer_is_refused() {
+    let stack = Stack::start().await;
+    let consumer = |name| format!("{}/consumer/{name}:1700000000", stack.world.kinesis.arn(STREAM));
+    stack.give("ConsumerArn", "CONSUMER", &consumer("deleted"));
+    stack.assert_stops(&format!("ConsumerArn={}", consumer("mistyped")), 2, "mistyped").await;
+}
+
+#[tokio::test]
 async fn other_lasting_failure_asks_but_a_denial_or_a_throttle_does_not() {
     let stack = Stack::start().await;
     stack.world.dynamo.create_table("plain", "id", None).await;

@@ -28,3 +28,14 @@ async fn wait_names_no_check_if_the_reader_starts_at_the_horizon() {
     let finished = stack.scripted_set("--wait BatchSize=7", 0).await;
     assert!(!finished.stderr.contains("check --wait"), "{finished}");
 }
+
+#[tokio::test]
+async fn hidden_stream_is_not_named() {
+    let stack = Stack::start().await;
+    stack.give("StartAt", "START_AT", "latest");
+    stack.world.kinesis.create_stream("secret", 1).await;
+    stack.state().hidden = ["StreamName"].into();
+    let changed = stack.scripted("set --wait --yes StreamName=secret", 0).await;
+    assert!(changed.stderr.contains("no run has opened **** yet"), "{changed}");
+    assert!(!changed.text().contains("secret"), "{changed}");
+}
