@@ -269,11 +269,9 @@ async fn saved_positions_undo_a_reset_even_after_a_split() {
     assert_eq!(sorted(site.run(Position::Latest).await), "cde");
 
     let other = StreamContext { namespace: Some("other".into()), ..site.context };
-    assert_fails(
-        snapshot.moves(&Survey::read(&other).await.unwrap()),
-        Exit::Refused,
-        "--namespace",
-    );
+    // Another namespace's positions can be restored, and the command asks first.
+    assert!(snapshot.moves(&Survey::read(&other).await.unwrap()).is_ok());
+    assert_eq!(snapshot.other_namespace(&other), Some("orders"));
     std::fs::write(&path, "").unwrap();
     assert_fails(Snapshot::load(&path), Exit::Usage, "positions.json");
 }

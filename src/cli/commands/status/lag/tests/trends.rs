@@ -146,7 +146,7 @@ async fn new_owner_inherits_no_figures() {
     let all = scene.watch(60).await;
     let first = &all[0];
     assert!(first.shards[0].pace.is_none() && first.diagnosis.bottleneck.is_none(), "{first}");
-    assert!(first.text.contains("as when its run has only just taken it"), "{first}");
+    assert!(first.text.contains("Its run may have only just taken it"), "{first}");
     assert_trends(&all, &[Trend::CatchingUp]);
 }
 
