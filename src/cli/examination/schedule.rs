@@ -13,14 +13,14 @@ const DAY: Duration = Duration::from_hours(24);
 /// Stands for the interval of a `cron` that leaves days out. It exceeds every age limit.
 const MONTH: Duration = Duration::from_hours(31 * 24);
 
-pub(in crate::cli::commands) struct Schedule {
-    pub(in crate::cli::commands) is_enabled: bool,
+pub(in crate::cli) struct Schedule {
+    pub(in crate::cli) is_enabled: bool,
     /// A `rate(…)` or a `cron(…)`.
     expression: String,
 }
 
 impl Schedule {
-    pub(in crate::cli::commands) fn from_parameters(parameters: &Parameters) -> Self {
+    pub(in crate::cli) fn from_parameters(parameters: &Parameters) -> Self {
         Self {
             is_enabled: parameters.get(SCHEDULE_STATE).is_none_or(|state| state != "DISABLED"),
             expression: parameters.get("Schedule").cloned().unwrap_or_default(),

@@ -8,8 +8,8 @@ use crate::cli::session::variables::{
 };
 
 /// Two parameters that set no variable.
-pub(in crate::cli::commands) const SCHEDULE_STATE: &str = "ScheduleState";
-pub(in crate::cli::commands) const TIMEOUT: &str = "Timeout";
+pub(in crate::cli) const SCHEDULE_STATE: &str = "ScheduleState";
+pub(in crate::cli) const TIMEOUT: &str = "Timeout";
 
 /// The checks that make a call.
 #[derive(Clone, Copy)]
@@ -51,7 +51,7 @@ impl Check {
 
 /// A check that makes a call is left out of a change that touches none of its settings. So such a change is quick, even
 /// during an outage. Every other check is always made.
-pub(in crate::cli::commands) enum Scope {
+pub(in crate::cli) enum Scope {
     Whole,
     /// The names of the variables and parameters that change.
     Change(BTreeSet<String>),

@@ -1,9 +1,20 @@
 //! Makes the checks, for `check` and `set`. A check must not print what it finds, but return a [`Finding`].
+//!
+//! | Part | Job |
+//! |---|---|
+//! | `settings` | The checks of settings that a reader accepts, but that do harm |
+//! | `scope` | Which checks a change of settings concerns |
+//! | `schedule` | How long records can wait for a tick |
 
-use std::collections::HashSet;
+mod schedule;
+mod scope;
+mod settings;
 
-use super::scope::{Check, Scope};
-use super::{CheckArguments, Schedule, reader_variables, settings};
+use std::collections::{HashMap, HashSet};
+
+pub(super) use self::schedule::Schedule;
+use self::scope::Check;
+pub(super) use self::scope::{SCHEDULE_STATE, Scope, TIMEOUT};
 use crate::cli::filter_report::{Counts, FilterReport, Samples};
 use crate::cli::finding::{Finding, Severity};
 use crate::cli::operator::backfill::DynamoTables;
@@ -15,25 +26,35 @@ use crate::cli::operator::survey::Survey;
 use crate::cli::operator::{ErrorKind, Exit, StreamContext, ToolError, clean, recreated};
 use crate::cli::output::hint::Hint;
 use crate::cli::output::text::count;
-use crate::cli::session::variables::{CONSUMER, FILTER, STREAMS};
+use crate::cli::session::variables::{
+    BUCKET_OWNER, CONSUMER, FILTER, HANDLER, ON_FAILURE, STREAMS,
+};
 use crate::cli::session::{DescribedStream, Session};
 use crate::config::HandlerSetting;
 use crate::destination::{DestinationArn, OnFailure, Service};
 use crate::source::{DynamoStreamsSource, StreamName};
 
 /// What to check, and with which knowledge beyond the session's.
-pub(in crate::cli::commands) struct Examiner<'a> {
-    pub(in crate::cli::commands) session: &'a Session,
-    pub(in crate::cli::commands) arguments: &'a CheckArguments,
-    pub(in crate::cli::commands) scope: &'a Scope,
-    pub(in crate::cli::commands) samples: &'a Samples,
+pub(super) struct Examiner<'a> {
+    pub(super) session: &'a Session,
+    pub(super) overrides: &'a Overrides,
+    pub(super) scope: &'a Scope,
+    pub(super) samples: &'a Samples,
     /// Only `set` knows it.
-    pub(in crate::cli::commands) schedule: Option<&'a Schedule>,
+    pub(super) schedule: Option<&'a Schedule>,
+}
+
+/// The settings that were given as options of `check`.
+#[derive(Default)]
+pub(super) struct Overrides {
+    pub(super) handler: Option<String>,
+    pub(super) on_failure: Option<OnFailure>,
+    pub(super) bucket_owner: Option<String>,
 }
 
 /// All that the checks have found.
 #[derive(Default)]
-pub(in crate::cli::commands) struct Examination {
+pub(super) struct Examination {
     pub(super) probes: Vec<Probe>,
     /// They describe the streams.
     pub(super) sentences: Vec<String>,
@@ -41,7 +62,7 @@ pub(in crate::cli::commands) struct Examination {
     pub(super) problems: SettingProblems,
     pub(super) filter_counts: Vec<(StreamName, Counts)>,
     /// How much of each sample the filter matches.
-    pub(in crate::cli::commands) matches: Vec<String>,
+    pub(super) matches: Vec<String>,
     pub(super) findings: Vec<Finding>,
 }
 
@@ -49,7 +70,7 @@ impl Examination {
     /// The findings, and one for each resource's first failed probe. A denial of the operator's credentials says
     /// nothing about the reader's role, so it gets the severity `denial`, or no finding. The resource's later probes may
     /// fail only because of the first.
-    pub(in crate::cli::commands) fn into_findings(
+    pub(super) fn into_findings(
         self,
         session: &Session,
         denial: Option<&Severity>,
@@ -83,6 +104,43 @@ impl Examination {
     }
 }
 
+/// The variables that the reader starts with. Flags override this process's variables. They only complete a deployed
+/// function's, because no flag changes what its runs see.
+fn reader_variables(session: &Session, overrides: &Overrides) -> HashMap<String, String> {
+    let streams = session.contexts.iter().map(|context| {
+        let stream = &context.stream;
+        match (stream.arn(), stream.table()) {
+            (Some(arn), _) => arn.to_owned(),
+            (None, Some(table)) => format!("dynamodb:{table}"),
+            (None, None) => stream.name().to_owned(),
+        }
+    });
+    let on_failure = overrides.on_failure.as_ref().map(|choice| match choice {
+        OnFailure::Destination(arn) => arn.as_str().to_owned(),
+        OnFailure::Discard => "discard".to_owned(),
+    });
+    // The runs of a function that has a destination get no owner from a flag.
+    let has_deployed_destination =
+        session.is_of_function && session.variables.contains_key(ON_FAILURE);
+    let bucket_owner = if has_deployed_destination { None } else { overrides.bucket_owner.clone() };
+    let chosen = [
+        (STREAMS, Some(Vec::from_iter(streams).join(","))),
+        ("LEASEHOLD_TABLE", Some(session.lease_table.clone())),
+        (HANDLER, overrides.handler.clone()),
+        (ON_FAILURE, on_failure),
+        (BUCKET_OWNER, bucket_owner),
+    ];
+
+    let mut variables = session.variables.clone();
+    for (name, value) in chosen {
+        let is_deployed = session.is_of_function && variables.contains_key(name);
+        if !is_deployed && let Some(value) = value {
+            variables.insert(name.to_owned(), value);
+        }
+    }
+    variables
+}
+
 /// `None` for a denial.
 fn severity_of(failure: &ToolError) -> Option<Severity> {
     match failure.exit {
@@ -107,10 +165,10 @@ fn probe_subject(session: &Session, resource: String) -> String {
 }
 
 impl<'a> Examiner<'a> {
-    pub(in crate::cli::commands) async fn examine(&self) -> Examination {
-        let Self { session, arguments, scope, schedule, .. } = *self;
+    pub(super) async fn examine(&self) -> Examination {
+        let Self { session, overrides, scope, schedule, .. } = *self;
         let mut found = Examination {
-            problems: check::settings::validate(&reader_variables(session, arguments)),
+            problems: check::settings::validate(&reader_variables(session, overrides)),
             ..Examination::default()
         };
         let mut streams = Vec::new();
@@ -144,7 +202,7 @@ impl<'a> Examiner<'a> {
         }
         if scope.includes(Check::HandlerConfiguration) {
             findings
-                .extend(settings::handler_function(session, arguments.handler.as_deref()).await);
+                .extend(settings::handler_function(session, overrides.handler.as_deref()).await);
         }
         found
     }
@@ -236,7 +294,7 @@ impl<'a> Examiner<'a> {
             // Only S3 has a separate location for each stream, so any other destination is checked once.
             let streams = if arn.service() == Service::S3 { usize::MAX } else { 1 };
             for context in contexts.iter().take(streams) {
-                let owner = session.bucket_owner(self.arguments.bucket_owner.clone());
+                let owner = session.bucket_owner(self.overrides.bucket_owner.clone());
                 found.probes.push(check::destination(aws, arn, owner, &context.stream_key()).await);
             }
         }
@@ -259,7 +317,7 @@ impl<'a> Examiner<'a> {
     }
 
     fn destination(&self) -> Option<&DestinationArn> {
-        match &self.arguments.on_failure {
+        match &self.overrides.on_failure {
             Some(OnFailure::Destination(arn)) => Some(arn),
             Some(OnFailure::Discard) => None,
             None => self.session.destination.as_ref(),
