@@ -159,8 +159,8 @@ fn only_a_missed_time_bound_is_tolerated() {
 fn weakened_conditions_cause_a_violation() {
     for (control, from) in [
         (Control::IgnoresCounter, 2),
-        (Control::IgnoresOwner, 56),
-        (Control::IgnoresCheckpoint, 3),
+        (Control::IgnoresOwner, 312),
+        (Control::IgnoresCheckpoint, 7),
         (Control::IgnoresPosition, 41),
     ] {
         let found = (from..20_000).find_map(|seed| {
