@@ -160,7 +160,9 @@ class Incidents(Scenario):
         self.tick()
 
         status, adding_lanes = self.operator.take("operations#the-reader-is-falling-behind")
-        self.operator.type(manual.Step(status.command, [FIGURE.sub(manual.OMISSION, it) for it in status.output]))
+        # This stack's BatchSize is below the default, so `status` advises no larger batch.
+        expected = [FIGURE.sub(manual.OMISSION, line) for line in status.output if "BatchSize=" not in line]
+        self.operator.type(manual.Step(status.command, expected))
         self.assert_the_health_check_gives(6)
 
         # The handler stays slow until the lanes have the shard, so that they begin in the middle of the backlog.
