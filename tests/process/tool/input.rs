@@ -158,7 +158,9 @@ async fn check_tries_every_call_and_names_all_denials() {
     assert!(world.dynamo.rows(TABLE).await.is_empty());
     let checked = calls();
     handled(&world).await;
-    assert_eq!(calls(), checked);
+    // A first run also searches the other lease tables. It reads on if that is denied, so `check` does not try it.
+    let (search, needed): (Vec<_>, Vec<_>) = calls().into_iter().partition(|it| it == "ListTables");
+    assert_eq!((search.len(), needed), (1, checked));
 
     let before = world.dynamo.rows(TABLE).await;
     world.kinesis_proxy.rule(Rule::on("ListShards").answer(Error::denied_kinesis("ListShards")));
