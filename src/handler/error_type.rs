@@ -39,6 +39,7 @@ pub(super) fn exceeds_limit(error_type: Option<&str>, message: &str) -> bool {
 }
 
 /// [`exceeds_limit`] for a root error in a lease row.
+#[cfg(feature = "cli")]
 pub(crate) fn text_exceeds_limit(root_error: &str) -> bool {
     let (error_type, text) = type_and_text(root_error);
     text.starts_with(super::TIMED_OUT) || exceeds_limit(error_type, text)
